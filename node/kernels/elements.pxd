@@ -17,3 +17,4 @@ cpdef write_bits(bytearray buffer, int64_t offset, int count, uint64_t bits)
 cpdef int64_t count_bits(data, Py_ssize_t start, Py_ssize_t stop) except -1
 cpdef Py_ssize_t skip_byte(data, unsigned char byte, Py_ssize_t start, Py_ssize_t stop) except -1
 cpdef combine_bits(bytearray target, int operator, source)
+cpdef list select_elements(list candidates, bytes packed, bint is_present)

@@ -50,6 +50,12 @@ def find_element(packed: bytes, element: bytes, start: int) -> int:
     return -1 if 0 in element else packed.find(b"\0%b\0" % element, start)
 
 
+def select_elements(candidates: list[bytes], packed: bytes, is_present: bool) -> list[bytes]:
+    """Return those of `candidates` that are in `packed` if `is_present`, and otherwise the others."""
+    present = set(packed.split(b"\0")[1:-1])
+    return [candidate for candidate in candidates if (candidate in present) == is_present]
+
+
 def prepend_counts(first: int, second: int, packed: bytes) -> bytes:
     """Return two unsigned 32-bit integers in native byte order, followed by `packed`."""
     return pack("=II", first, second) + packed

@@ -3,17 +3,19 @@
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
 from cpython.list cimport PyList_New, PyList_SET_ITEM
+from cpython.mem cimport PyMem_Calloc, PyMem_Free
 from cpython.ref cimport Py_INCREF
 from libc.float cimport DBL_MIN
 from libc.stdint cimport int16_t, int32_t
 from libc.string cimport memchr, memcmp, memcpy, strlen
 
-from c_engine cimport Slice
+from c_engine cimport Slice, hash_bytes
 
 from hashslot.node.kernels.scalars cimport parse_double
 
 cdef extern from "store/packed_sequence.h":
     const char *find_delimited(const char *ptr, size_t size, char first, const Slice *text, char last)
+    size_t count_byte(const char *ptr, size_t size, char byte)
     const char *elements_skip(const char *ptr, int64_t count)
     const char *elements_back(const char *ptr, int64_t count)
 
@@ -88,6 +90,38 @@ cpdef Py_ssize_t find_element(bytes packed, bytes element, Py_ssize_t start) exc
     cdef Slice wanted = Slice(element, len(element))
     cdef const char *found = find_delimited(PyBytes_AS_STRING(packed) + start, len(packed) - start, 0, &wanted, 0)
     return -1 if found == NULL or memchr(wanted.data, 0, wanted.size) else found - PyBytes_AS_STRING(packed)
+
+
+cpdef list select_elements(list candidates, bytes packed, bint is_present):
+    cdef const char *text = PyBytes_AS_STRING(packed)
+    cdef size_t mask = 1, start = 1, size, position
+    cdef bytes candidate
+    cdef list selected = []
+    while mask < 2 * count_byte(text, len(packed), 0):
+        mask = 2 * mask + 1
+    cdef Slice *table = <Slice *>PyMem_Calloc(mask + 1, sizeof(Slice))  # a hash table with linear probing
+    if table == NULL:
+        raise MemoryError
+    try:
+        while start < <size_t>len(packed):
+            size = strlen(text + start)
+            table[probe_elements(table, mask, text + start, size)] = Slice(text + start, size)
+            start += size + 1
+        for candidate in candidates:
+            position = probe_elements(table, mask, candidate, len(candidate))
+            if (table[position].data != NULL) == is_present:
+                selected.append(candidate)
+    finally:
+        PyMem_Free(table)
+    return selected
+
+
+cdef inline size_t probe_elements(const Slice *table, size_t mask, const char *text, size_t size) noexcept:
+    """Return the position of `text` in `table`, or the free one where it belongs."""
+    cdef size_t position = hash_bytes(text, size) & mask
+    while table[position].data != NULL and (table[position].size != size or memcmp(table[position].data, text, size)):
+        position = (position + 1) & mask
+    return position
 
 
 cpdef bytes prepend_counts(uint32_t first, uint32_t second, bytes packed):

@@ -35,6 +35,7 @@ cdef class Context(shared_fields.ContextFields):
     cdef inline _free(self, value)
     cpdef bint delete(self, bytes key) except -1
     cpdef discard(self, bytes key)
+    cpdef take(self, bytes key)
     cpdef set_expiry(self, bytes key, int64_t expiry_ms)
     cpdef remove_expiry(self, bytes key)
     cdef inline _seek_for_change(self, bytes key)

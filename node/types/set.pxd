@@ -4,7 +4,7 @@ cimport cython
 from libc.stdint cimport int64_t
 
 from hashslot.node.kernels.elements cimport find_element, find_integer, insert_element, join_elements, locate_element
-from hashslot.node.kernels.elements cimport split_elements
+from hashslot.node.kernels.elements cimport select_elements, split_elements
 from hashslot.node.kernels.packed cimport copy_range, count_byte, find_byte, splice
 from hashslot.node.kernels.scalars cimport format_int, parse_int
 from hashslot.node.types.tables.random_members cimport RandomSampling, draw_index, shuffle_front

@@ -21,6 +21,7 @@ from hashslot.node.kernels.elements import (
     insert_element,
     join_elements,
     locate_element,
+    select_elements,
     split_elements,
 )
 from hashslot.node.kernels.packed import copy_range, count_byte, find_byte, splice
@@ -34,8 +35,8 @@ _WIDER = {"h": "i", "i": "q"}
 _EMPTY_ARRAYS = {ord(code): array(code) for code in "hiq"}
 """An empty array for each type code. Copying one is much faster than calling `array`."""
 _EMPTY_PACK = b"\0"
-_MAPPING_LOOKUPS_MIN = 32
-"""From this many membership tests on, it pays to copy a packed set to a dict."""
+_HASHED_LOOKUPS_MIN = 16
+"""From this many membership tests on, it pays to hash the members of a packed set."""
 
 Store: TypeAlias = "array[int] | bytes | AnyFieldTable"
 
@@ -388,10 +389,12 @@ def make_narrowest_array(numbers: list[int]) -> array[int]:
 
 def _select_members(members: list[bytes], other: Set, is_member: bool, limit: int) -> list[bytes]:
     """Return those of `members` for which `member in other` equals `is_member`. A nonzero `limit` caps their number."""
-    lookup = other if len(members) < _MAPPING_LOOKUPS_MIN or type(other.store) is array else other.as_mapping()
+    if type(other.store) is bytes and len(members) >= _HASHED_LOOKUPS_MIN:
+        selected = select_elements(members, other.store, is_member)
+        return selected[:limit] if limit else selected
     selected = []
     for member in members:
-        if (member in lookup) == is_member:
+        if other.contains(member) == is_member:
             selected.append(member)
             if len(selected) == limit:
                 break

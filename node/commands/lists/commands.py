@@ -92,7 +92,7 @@ def _shrink_or_delete_list(ctx: Context, key: bytes, list_value: List) -> None:
     if list_value.count:
         list_value.try_convert_to_listpack(ctx.config)
         return
-    ctx.discard(key)
+    ctx.take(key)  # Unlike `discard`, this does not ask whether the value is slow to free.
     ctx.notify("del", key)
 
 

@@ -40,6 +40,7 @@ def test_packed_elements() -> None:
         position = compare("locate_element", packed, count, index)
         wanted = random.randint(0, count - index)
         assert compare("split_elements", packed, position, wanted) == items[index : index + wanted]
+        compare("select_elements", [*choices, b"a\0b"], packed, random.random() < 0.5)
         longer = compare("insert_element", packed, position, element)
         assert longer == elements.join_elements([*items[:index], element, *items[index:]])
         assert (compare("find_element", packed, element, position) >= 0) == (element in items[index:])
