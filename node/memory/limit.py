@@ -28,7 +28,7 @@ from hashslot.node.search.state import SearchState
 from hashslot.node.state.client import DELETIONS_BARRED, SlowPathFlags
 from hashslot.node.state.core import NodeCore
 from hashslot.node.stats.latency import LatencyMonitor
-from hashslot.node.types.documents.json import OPEN_DOCUMENTS
+from hashslot.node.types.documents.json import OPEN_DOCUMENTS, OPEN_DOCUMENTS_KEPT
 
 NO_LIMIT = (1 << 63) - 1
 _NO_HEAP_LIMIT = 1 << 61
@@ -41,8 +41,6 @@ _USED_MIN = 4096
 _CHECK_INTERVAL_BYTES = 1 << 20
 _KEYS_PER_CLOCK_CHECK = 16
 _FREE_STEP_ELEMENTS = 500
-_OPEN_DOCUMENTS_KEPT = 16
-"""This many JSON documents may stay open while keys are evicted, so that busy ones are not parsed for every request."""
 _BACKGROUND_NS = 500_000
 
 
@@ -390,8 +388,8 @@ class MemoryLimiter:
         """
         core = self._core
         began_ns = core.io.ticks_ns()
-        if len(OPEN_DOCUMENTS) > _OPEN_DOCUMENTS_KEPT and self.accounting.has_too_many_documents(self.limit):
-            self._release_without_evicting(_OPEN_DOCUMENTS_KEPT)
+        if len(OPEN_DOCUMENTS) > OPEN_DOCUMENTS_KEPT and self.accounting.has_too_many_documents(self.limit):
+            self._release_without_evicting(OPEN_DOCUMENTS_KEPT)
         succeeded = self._evict(compute_eviction_budget_ns(core.config.maxmemory_eviction_tenacity), self._tolerated_excess)
         self._latency.record("eviction-cycle", (core.io.ticks_ns() - began_ns) // 1_000_000)
         return succeeded
@@ -417,7 +415,7 @@ class MemoryLimiter:
         if excess > allowed_excess:
             self._sync_native_limit()
         while excess > allowed_excess:
-            is_slow_step = self._release_without_evicting(_OPEN_DOCUMENTS_KEPT)
+            is_slow_step = self._release_without_evicting(OPEN_DOCUMENTS_KEPT)
             if not is_slow_step:
                 sole = self._sole_database
                 if self.native is not None and sole is not None and self.native.evict(sole, ns_max, not allowed_excess):

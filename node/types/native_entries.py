@@ -7,9 +7,11 @@ groups or a large encoding. A value loaded from a file is first converted to the
 
 from __future__ import annotations
 
+from typing import Any
+
 from hashslot.node.native import core
 from hashslot.node.types import vector_set
-from hashslot.node.types.documents.json import Json
+from hashslot.node.types.documents.json import OPEN_DOCUMENTS, OPEN_DOCUMENTS_KEPT, Json
 from hashslot.node.types.field_expiries import set_expiry_table_class
 from hashslot.node.types.hash import Hash, pack_hash, unpack_hash
 from hashslot.node.types.list import List, pack_list, unpack_list
@@ -20,14 +22,18 @@ from hashslot.node.types.tables.expiry_tables import NativeExpiryTable
 from hashslot.node.types.zset import ZSet, pack_zset, unpack_zset
 
 _JSON_VALUES_MAX = 256
+_BYTES_PER_OPEN_DOCUMENT = 512 * 1024
+"""One document may stay open for this much of `maxmemory`. The fast path evicts keys without closing any first."""
 
 
-def pack_json(value: Json, limits: object) -> bytes | None:
+def pack_json(value: Json, limits: Any) -> bytes | None:
     """Return the text of a JSON document, which the native engine stores directly in its key table.
 
     Return None if the document is currently held as parsed values and is not tiny. It may still be in use, and parsing it
     again would be expensive.
     """
+    while limits.maxmemory and len(OPEN_DOCUMENTS) > max(OPEN_DOCUMENTS_KEPT, limits.maxmemory // _BYTES_PER_OPEN_DOCUMENT):
+        OPEN_DOCUMENTS.close_oldest()
     value.close(_JSON_VALUES_MAX)
     return value.text
 

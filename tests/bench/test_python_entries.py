@@ -146,7 +146,7 @@ def test_application_mixes_need_no_python(cluster, configuration):
 
 def test_requests_on_the_slow_path_are_counted(cluster):
     servers = configure(cluster, "default")
-    excess = find_excess(servers, lambda: [servers[0].execute("KEYS", "none") for _ in range(10 * STEPS)])
+    excess = find_excess(servers, lambda: [servers[0].execute("SLOWLOG", "RESET") for _ in range(10 * STEPS)])
     by_cause, by_function = excess["primary"]
     assert by_cause["request"] >= 10 * STEPS
     assert sum(by_function.values()) >= 10 * STEPS

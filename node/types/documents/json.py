@@ -218,6 +218,8 @@ class OpenDocuments:
 
 OPEN_DOCUMENTS = OpenDocuments()
 """The open documents of this process."""
+OPEN_DOCUMENTS_KEPT = 16
+"""This many JSON documents may stay open while keys are evicted, so that busy ones are not parsed for every request."""
 
 
 @cache

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from hashslot.node.commands.hashes import commands as hashes
+from hashslot.node.commands.hashes import sampling
 from hashslot.node.commands.strings import commands as strings
 from hashslot.node.commands.strings import counters, substrings
 from hashslot.node.protocol.registry import Command
@@ -15,7 +16,7 @@ from tests.support.oracle.command_metadata import fetch_metadata, get_declared_m
 from tests.support.oracle.replies import ReplyTree, parse_single_reply
 from tests.system.oracle.reference_servers import ReferenceServers
 
-GROUPS = (strings.group, substrings.group, counters.group, hashes.group)
+GROUPS = (strings.group, substrings.group, counters.group, hashes.group, sampling.group)
 COMMANDS = {command.name: command for group in GROUPS for command in group.commands if command.since < "7.4"}
 """Later commands are compared with redis-server 8.8, in `test_redis_8_metadata.py`."""
 
