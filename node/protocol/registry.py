@@ -292,7 +292,7 @@ class Command:
     def find_key_positions(self, args: Args) -> list[int]:
         """Return the positions of all keys in a request, in key spec order."""
         if self.find_keys is not None:
-            return self.find_keys(args)
+            return self.find_keys(list(args))  # Compiled functions take no subclass of list.
         return [index for spec in self.keys for index in spec.find_positions(args)]
 
     def get_keys(self, args: Args) -> list[bytes]:

@@ -21,7 +21,7 @@ def collect_replies(sync_eligible: str) -> tuple[list[object], list[str]]:
     replies = world.pipeline(ME, *WRITES) + world.pipeline(D, *WRITES, "READONLY", "GET {b}k")
     world.advance(5000)
     reports = repr([world.pipeline(node_id, *REPORTS) for node_id in (ME, D)])
-    return replies, re.sub(r"[0-9a-f]{40}|-?\d+(\.\d+)?", "N", reports).split("\\r\\n")
+    return replies, re.sub(r"[0-9a-f]{40}|-?\d+(\.\d+)?(e[+-]\d+)?", "N", reports).split("\\r\\n")
 
 
 def test_only_the_sync_fields_of_info_differ() -> None:
