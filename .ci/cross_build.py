@@ -23,9 +23,9 @@ from deploy.build_native import (
     FLAGS,
     OBJECTS,
     SOURCES,
-    TRANSLATED_FLAGS,
     WARNINGS,
     choose_optimization,
+    choose_translated_flags,
     count_usable_cpus,
     cythonize,
     write_generated_headers,
@@ -68,18 +68,19 @@ def compile_engine(target: Target, python: Path, directory: Path) -> list[Path]:
     (header,) = python.glob("include/python3.*/Python.h")
     command = [*target.compiler, *FLAGS, "-g0", "-isystem", str(header.parent), "-I", str(SOURCES)]
     command += ["-I", str(write_generated_headers(directory)), "-c"]
+    translated = choose_translated_flags(cythonize(OBJECTS))
 
     def compile_file(source: Path) -> Path:
         """Compile `source` and return its object file."""
         result = directory / f"{source.parent.name}-{source.stem}.o"
         level = choose_optimization(f"{source.parent.name}/{source.stem}") if target.is_optimized else "-O0"
         # Cython's output is held only to declared functions, which clang requires by default.
-        warnings = TRANSLATED_FLAGS if source.parent == OBJECTS else [*WARNINGS, "-Werror"]
+        warnings = translated.get(source, (*WARNINGS, "-Werror"))
         subprocess.run([*command, level, *warnings, source, "-o", result], check=True)
         return result
 
     with ThreadPoolExecutor(count_usable_cpus()) as pool:
-        return list(pool.map(compile_file, [*cythonize(OBJECTS), *sorted(SOURCES.glob("*/*.c"))]))
+        return list(pool.map(compile_file, [*translated, *sorted(SOURCES.glob("*/*.c"))]))
 
 
 def link_engine(target: Target, python: Path, objects: Sequence[Path], module: Path) -> None:

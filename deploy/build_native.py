@@ -150,6 +150,12 @@ def choose_link_flags(environ: Mapping[str, str], platform: str) -> list[str]:
     return [*choose_compile_flags(environ, platform), *kind, *shlex.split(environ.get("LDFLAGS", "")), *libraries]
 
 
+def choose_translated_flags(translations: Sequence[Path]) -> dict[Path, tuple[str, ...]]:
+    """Return the options for each C file that `cythonize` has returned. They give its init function a unique name."""
+    pairs = zip(list_cython_modules(), translations, strict=True)
+    return {path: (*TRANSLATED_FLAGS, f"-DPyInit_{source.stem}=PyInit_{path.stem}") for source, path in pairs}
+
+
 def choose_optimization(name: str) -> str:
     """Return the optimization option for the C file `name`, such as `store/table`. Cython's output is in `native/`."""
     return next(level for level, patterns in OPTIMIZATION_LEVELS if any(fnmatch(name, pattern) for pattern in patterns))
@@ -192,8 +198,7 @@ def build(target: Path, objects: Path, extra: Sequence[str] = ()) -> int:
         level_options = {level: pool.submit(precompile, level) for level in dict(OPTIMIZATION_LEVELS)}
         own_files = sorted(SOURCES.glob("*/*.c"))
         futures = [pool.submit(compile_file, path, f"{path.parent.name}/{path.stem}", WARNINGS) for path in own_files]
-        for source, path in zip(list_cython_modules(), translations.result(), strict=True):
-            flags = (*TRANSLATED_FLAGS, f"-DPyInit_{source.stem}=PyInit_{path.stem}")
+        for path, flags in choose_translated_flags(translations.result()).items():
             futures.append(pool.submit(compile_file, path, f"native/{path.stem}", flags))
         results = [future.result() for future in futures]
     finally:
