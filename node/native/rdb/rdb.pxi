@@ -166,6 +166,9 @@ def read_raw_keys(tuple columns not None, list versions not None, bytes data not
     """
     cdef RdbInput source = open_rdb_input(data, start, end, is_valkey)
     cdef RawKey key
+    if python_create_large_value == NULL:  # a tool has no Keyspace, which would have done this
+        from hashslot.node.types.native_entries import register
+        register()
     cdef list keys, slots, expiry_times_ms, payloads, sizes, elements
     keys, slots, expiry_times_ms, payloads, sizes, elements = columns
     while rdb_read_raw_key(&source, &key):
