@@ -68,12 +68,12 @@ DIRECTIVES = {
 
 FLAGS = (
     *("-DNDEBUG", "-DPY_SSIZE_T_CLEAN", "-fPIC", "-fvisibility=hidden", "-fno-strict-aliasing", "-fwrapv", "-pipe"),
-    "-fno-plt",  # Compiled Python calls the interpreter all the time, and each call saves a jump.
     "-ffp-contract=off",  # On ARM, compilers fuse multiplications and additions, which rounds differently than Python.
 )
 WARNINGS = ("-Wall", "-Wextra", "-Wno-unused-parameter")
-TRANSLATED_FLAGS = ("-w", '-DCYTHON_SMALL_CODE=__attribute__((cold, optimize("O0")))')
-"""Options for Cython's output. The macro marks the functions that run once, on import."""
+TRANSLATED_FLAGS = ("-w", "-fno-plt", '-DCYTHON_SMALL_CODE=__attribute__((cold, optimize("O0")))')
+"""Options for Cython's output. Without the PLT, each call of the interpreter saves a jump. The macro marks the functions
+that run once, on import."""
 OPTIMIZATION_LEVELS = (
     # These run on every wake-up or request. This level moves error handling out of the way.
     ("-O2", ("native/units_service", "native/units_sockets", "native/state_context", "native/kernels_*")),
