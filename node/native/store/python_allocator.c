@@ -194,6 +194,7 @@ static void *counting_realloc(void *context, void *block, size_t size) {
     PyMemAllocatorEx *origin = context;
     if (!block) return counting_malloc(context, size);
     size_t old_size = heap_pinned_size(block);
+    UNPOISON(block, old_size); /* the whole block is copied, or grown into */
     if (old_size && size <= old_size && heap_block_size(size) == old_size) return block;
     if (old_size) return move_to_new_block(context, block, old_size, size);
     if (!reserve_record()) return NULL;

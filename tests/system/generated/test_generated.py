@@ -184,7 +184,8 @@ def test_fixed_seeds_include_every_step_of_an_operator_and_both_modes_of_every_d
     plans = [generate_operator_plan(seed) for seed in OPERATOR_SEEDS]
     outlined = {entry for outline in ROUNDS.values() for entry in outline if isinstance(entry, str)}
     steps = {step.name for plan in plans for step in plan.operations}
-    assert steps - _DIRECTED_RESTARTS == {*OUTAGES, *LOSSES, *STARTS, *CHANGES, *outlined, "restart_repeatedly"}
+    others = {"restart_repeatedly", "copy_primary_and_add_replica"}
+    assert steps - _DIRECTED_RESTARTS == {*OUTAGES, *LOSSES, *STARTS, *CHANGES, *outlined, *others}
     assert {bool(plan.features.appendfsync) for plan in plans} == {False, True}
     assert len({(plan.features.deployment, plan.features.sync) for plan in plans}) == 6
 
