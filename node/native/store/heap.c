@@ -390,6 +390,7 @@ void *heap_move_pinned(void *ptr) {
     size_t size = chunk->size, offset = (size_t)((char *)ptr - (const char *)chunk - CHUNK_HEADER) % size;
     char *from = (char *)ptr - offset, *to = heap_alloc_pinned(size);
     if (!to) return ptr;
+    UNPOISON(from, size);
     memcpy(to, from, size);
     heap_free_pinned(from);
     return to + offset;
