@@ -36,7 +36,7 @@ from tests.system.generated.searches import CATALOG_CHANGES
 SEEDS = (1, 2, 3, 4, 5, 7, 9, 13, 18, 29, 44, 45, 73, 112, 127)
 PROCESS_SEEDS = (7,)
 OVERLAPPING_SEEDS = (0, 4, 5, 126, 161)
-OPERATOR_SEEDS = (0, 1, 3, 6, 7, 32, 70)
+OPERATOR_SEEDS = (0, 1, 3, 6, 7, 27, 32, 70)
 FIXTURE_SEEDS = (32342, 436)  # A multiple of four runs with a target.
 
 _WITHOUT_TEMPLATE = {
