@@ -56,10 +56,10 @@ def describe_operation(operation: LoggedOperation, tags: Iterable[str]) -> str:
 
     Keys of different slots come first, so that a shortened list still shows the conflict.
     """
-    from hashslot.plan.tags import TagRules
+    from hashslot.plan.tags import compile_tags
 
     name, *parts = (each.request.args[0].upper() for each in operation.flatten())
-    keys = list(map(TagRules(tags).rename, operation.list_used_keys()))
+    keys = list(map(compile_tags(tags).rename, operation.list_used_keys()))
     first_of_slot: dict[int, bytes] = {}
     for key in keys:
         first_of_slot.setdefault(key_slot(key), key)

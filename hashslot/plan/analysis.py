@@ -10,6 +10,7 @@ from itertools import count
 from operator import attrgetter
 
 from hashslot.cluster.slots import hash_tag, key_slot
+from hashslot.formats.tag_rules import TagRules
 from hashslot.node.settings.target import Target
 from hashslot.placement.load_plan import plan_by_load
 from hashslot.placement.moves import Move, SlotsByNode
@@ -32,7 +33,7 @@ from hashslot.plan.report import (
 )
 from hashslot.plan.sources import WorkloadSource
 from hashslot.plan.tag_effects import TagEffects
-from hashslot.plan.tags import TagRules
+from hashslot.plan.tags import compile_tags
 from hashslot.plan.verdict import decide_verdict, list_caveats, list_doubts
 from hashslot.plan.workload import WorkloadTotals
 
@@ -58,7 +59,7 @@ def analyze_sources(
         raise PlanError("Give at least one source, such as a MONITOR log or HOST:PORT.")
     if not shards or not all(1 <= each <= MAX_SHARDS for each in shards):
         raise PlanError(f"Each number of shards must be between 1 and {MAX_SHARDS:,}.")
-    workload = WorkloadTotals(TagRules(tags), accept=accept, target=target)
+    workload = WorkloadTotals(compile_tags(tags), accept=accept, target=target)
     for source in sources:
         workload.add_source(source)
     return build_report(workload, list(map(summarize_source, sources)), list(dict.fromkeys(shards)))

@@ -12,8 +12,8 @@ from functools import lru_cache
 from os.path import commonprefix
 
 from hashslot.cluster.slots import hash_tag
+from hashslot.formats.tag_rules import compile_pattern, remove_braces
 from hashslot.plan.groups import KeySet
-from hashslot.plan.tags import compile_pattern, remove_braces
 
 PREFIX_ALL_KEYS = "+{app}*"
 _MAX_RULES = 12

@@ -19,10 +19,10 @@ from functools import cache, lru_cache
 from itertools import chain, islice
 
 from hashslot.cluster.slots import hash_tag
+from hashslot.formats.tag_rules import TagRules, compile_pattern, remove_braces
 from hashslot.plan import candidates
 from hashslot.plan.groups import MIN_SAMPLES, KeySet, OperationGroup
 from hashslot.plan.problems import SLOT_KINDS, SPLIT_BY_CLIENTS
-from hashslot.plan.tags import TagRules, compile_pattern, remove_braces
 from hashslot.plan.workload import WORKING
 
 _MAX_FAMILIES = 40

@@ -35,7 +35,7 @@ from hashslot.plan.problems import DATABASE, uses_other_database
 from hashslot.plan.records import KeyCount, LoggedRequest, PlanError, SourceRecord, StoredKey, TracedRequest
 from hashslot.plan.replay_requests import REDIRECT, RETRY, ReplayUnit, RequestBuilder, classify_replies
 from hashslot.plan.sources import AOF, WorkloadSource
-from hashslot.plan.tags import TagRules
+from hashslot.plan.tags import compile_tags
 
 UNTIMED_RATE = 1000
 """The requests per second, at speed 1, of a source without times: a key list, a trace or an AOF."""
@@ -123,7 +123,7 @@ class LogReplay(RetryingClient[ReplayUnit]):
         self._rdb = rdb and _open_file(rdb, (StoredKey, FunctionRecord), "it is not an RDB file with keys.")
         self.speed, self.repeat = speed, repeat
         self.stats = ReplayStats()
-        self._tags = TagRules(tags)
+        self._tags = compile_tags(tags)
         self._builder = RequestBuilder(self._tags)
         self._on_rejected = on_rejected
         pool = AsyncConnectionPool(access or ConnectOptions(), 2)  # The second is for the slot map.

@@ -13,6 +13,7 @@ from typing import Any
 from hashslot.client.replies import NodeReplyError, Request
 from hashslot.client.retrying import RequestUnit
 from hashslot.cluster.slots import key_slot
+from hashslot.formats.tag_rules import TagRules
 from hashslot.node.protocol.registry import Flag
 from hashslot.plan.operations import SCRIPT_COMMANDS, LoggedOperation
 from hashslot.plan.problems import (
@@ -24,7 +25,6 @@ from hashslot.plan.problems import (
     locate_sort_patterns,
     needs_other_shards,
 )
-from hashslot.plan.tags import TagRules
 
 REDIRECT, RETRY = "redirect", "retry"
 _NEVER_SENT = frozenset(("migrate", "ssubscribe", "sunsubscribe"))

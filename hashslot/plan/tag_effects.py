@@ -7,6 +7,7 @@ from itertools import chain
 from operator import attrgetter
 
 from hashslot.cluster.slots import key_slot
+from hashslot.formats.tag_rules import TagRules
 from hashslot.placement.moves import SlotsByNode
 from hashslot.plan.candidates import PREFIX_ALL_KEYS
 from hashslot.plan.groups import OperationGroup
@@ -16,7 +17,6 @@ from hashslot.plan.problems import SLOT_KINDS, choose_remedy
 from hashslot.plan.proposals import CheckedRules, TagSearch
 from hashslot.plan.records import MAX_REPORTED_BYTES, format_key
 from hashslot.plan.report import RemainingGroup, TagMatches, TagProposal
-from hashslot.plan.tags import TagRules
 from hashslot.plan.workload import WORKING, WorkloadTotals
 
 _NEARLY_ALL = 0.9

@@ -9,6 +9,7 @@ from functools import cached_property, lru_cache
 
 from hashslot.admin.load_sampler import BYTES_IN, KEY_COUNT, MEMORY_BYTES
 from hashslot.cluster.slots import key_slot
+from hashslot.formats.tag_rules import TagRules
 from hashslot.node.settings.target import Target
 from hashslot.plan.acceptance import AcceptedProblems
 from hashslot.plan.groups import OperationGroups, format_command
@@ -18,7 +19,6 @@ from hashslot.plan.problems import CHECKED_WITH_ONE_KEY, DATABASE, SLOT_KINDS, f
 from hashslot.plan.records import SCRIPT_CLIENT, KeyCount, PlanError, SlotStatistics, SourceRecord, StoredKey, TracedRequest
 from hashslot.plan.refusals import find_refusals
 from hashslot.plan.sources import WorkloadSource
-from hashslot.plan.tags import TagRules
 
 WORKING = ""
 """The kind of the groups of operations whose keys share a slot now. New hash tags must not separate those."""

@@ -75,7 +75,7 @@ class KeySource:
 
         Raises: ScenarioError if it cannot be read or understood.
         """
-        from hashslot.plan.tags import TagRules
+        from hashslot.formats.tag_rules import TagRules
         from hashslot.plan.workload import WorkloadTotals
 
         if self._source.is_server:

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 
 from hashslot.formats.quantities import format_count
+from hashslot.formats.tag_rules import TagRules
 from hashslot.node.settings.target import Target
 from hashslot.plan import wording
 from hashslot.plan.analysis import build_report
@@ -19,7 +20,6 @@ from hashslot.plan.options import DEFAULT_SHARDS
 from hashslot.plan.problems import BROADCAST, DATABASE, KINDS, SINGLE_NODE, find_database
 from hashslot.plan.records import SCRIPT_CLIENT, LoggedRequest
 from hashslot.plan.report import PlanReport, TagProposal
-from hashslot.plan.tags import TagRules
 from hashslot.plan.text_report import format_doubts, format_proposals, format_title
 from hashslot.plan.workload import WorkloadTotals
 from hashslot.testing.exploration.attribution.call_sites import LIBRARY_SEPARATOR

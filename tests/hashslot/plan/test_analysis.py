@@ -14,10 +14,10 @@ from redis import RedisCluster
 from redis.crc import key_slot
 
 from hashslot import plan
+from hashslot.formats.tag_rules import TagRules
 from hashslot.plan.analysis import build_report
 from hashslot.plan.patterns import KeyPatterns
 from hashslot.plan.sources import WorkloadSource
-from hashslot.plan.tags import TagRules
 from hashslot.plan.workload import WorkloadTotals
 from tests.hashslot.plan.logs import write_log
 

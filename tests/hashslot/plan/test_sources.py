@@ -15,13 +15,13 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from hashslot.formats.tag_rules import TagRules
 from hashslot.node.text.quoting import quote_bytes
 from hashslot.plan.files import split_lines
 from hashslot.plan.monitor_log import split_quoted
 from hashslot.plan.operations import group_operations
 from hashslot.plan.records import SCRIPT_CLIENT, KeyCount, LoggedRequest, PlanError, SlotStatistics, StoredKey, TracedRequest
 from hashslot.plan.sources import WorkloadSource
-from hashslot.plan.tags import TagRules
 from hashslot.plan.workload import WorkloadTotals
 from tests.hashslot.plan.logs import format_log
 
