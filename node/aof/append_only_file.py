@@ -4,7 +4,7 @@ The AOF records the replication stream (`Replication.recorder`), so commands are
 file get the same bytes. These annotations are added, which Redis and Valkey skip:
 
     #AT:<replication id>:<offset>:<shard>    replication position of the next command; a restarted node resumes there
-    #TS:<unix time>                          written if aof-timestamp-enabled is set
+    #TS:<unix time>                          written for aof-timestamp-enabled or aof-retention
     #HISTORY:<number>                        in place of the command that begins a history (`replication/history.py`)
 
 The other exception is a transaction in which a script has used `redis.set_repl`. The file then gets its own version of it,
@@ -17,7 +17,8 @@ import errno
 
 from hashslot.cluster.synchronous.sync_state import INCOMPLETE_STORAGE, NO_STORAGE
 from hashslot.node.aof.directory import AofDirectory
-from hashslot.node.aof.file_format import ReplicationPosition, encode_select
+from hashslot.node.aof.file_format import TIMESTAMP_PREFIX, ReplicationPosition, encode_select
+from hashslot.node.aof.retention import AofRetention
 from hashslot.node.aof.rewrite import AofRewrite, write_base_blocking
 from hashslot.node.aof.writer import AofWriter, IncrementFile
 from hashslot.node.base.logs import NOTICE, log
@@ -37,12 +38,12 @@ from hashslot.node.state.core import NodeCore
 from hashslot.node.stats.latency import LatencyMonitor
 from hashslot.node.text.numbers import LLONG_MAX
 
-_TIMESTAMP_PREFIX = b"#TS:"
 _MULTI, _EXEC = resp.encode_request([b"MULTI"]), resp.encode_request([b"EXEC"])
 _NOTHING_FSYNCED = -1
 """Below every offset. A write has the offset 0 if it was made while nothing recorded the replication stream."""
 _FSYNC_SETTINGS = (
-    "appendfsync", "no-appendfsync-on-rewrite", "sync-eligible", "aof-timestamp-enabled", "latency-monitor-threshold",
+    "appendfsync", "no-appendfsync-on-rewrite", "sync-eligible", "aof-timestamp-enabled", "aof-retention",
+    "latency-monitor-threshold",
 )  # fmt: skip
 _RETRY_MS = 5000
 """Delay before a failed rewrite is retried. It doubles after each failure, unless the AOF is unusable without a new base."""
@@ -66,6 +67,7 @@ class AppendOnlyFile:
         """
         self._core, self._replication, self._rdb_saver, self._reply_gate = core, replication, rdb_saver, reply_gate
         self.directory = AofDirectory(core.config)
+        self.retention = AofRetention(core, self.directory, lambda: self._is_loadable)
         self.writer = AofWriter(core.io, self._on_writer_changed, latency.record)
         self.writer.on_progress = self._report_progress
         self.is_enabled = False
@@ -162,13 +164,18 @@ class AppendOnlyFile:
         """Write `data`, which brings the file up to the current replication offset, after a timestamp if one is due."""
         replication, tail = self._replication, self.writer
         offset = replication.offset
-        if self._core.config.aof_timestamp_enabled and self._core.now_ms // 1000 != self._last_timestamp_s:
+        if self._writes_timestamps and self._core.now_ms // 1000 != self._last_timestamp_s:
             self._last_timestamp_s = self._core.now_ms // 1000
-            tail.append(b"%b%d\r\n" % (_TIMESTAMP_PREFIX, self._last_timestamp_s), offset)
+            tail.append(b"%b%d\r\n" % (TIMESTAMP_PREFIX, self._last_timestamp_s), offset)
         self._recorded_id = replication.id
         tail.append(data, offset)
         tail.flush()
         self._report_progress()
+
+    @property
+    def _writes_timestamps(self) -> bool:
+        """Whether the file gets an `#TS` line for each second that has writes."""
+        return self._core.config.aof_timestamp_enabled or self._core.config.retains_aof
 
     def _report_progress(self) -> None:
         """Hold the replies that reveal data which is not safely in the AOF, and release the others.
@@ -181,7 +188,7 @@ class AppendOnlyFile:
             offset = 0
         if self._is_recording and self._is_complete and self.writer.direct is None:
             config = self._core.config
-            until_ms = (self._last_timestamp_s + 1) * 1000 if config.aof_timestamp_enabled else LLONG_MAX
+            until_ms = (self._last_timestamp_s + 1) * 1000 if self._writes_timestamps else LLONG_MAX
             self.writer.allow_direct_appends(self._recorded_id, until_ms, config.latency_monitor_threshold)
         may_wait_long = bool(self.writer.error) or self.lacks_synced_data
         replication.held_replies.set_on_disk(UNLIMITED if offset is None else offset, spares_readers=may_wait_long)
@@ -308,6 +315,7 @@ class AppendOnlyFile:
         self._append_preamble(increment)
         self._is_complete = self.writer.gates_replies = True
         self._measure_size()
+        self.retention.start(is_new_aof=is_new)
 
     def _keep_shortened_files(self) -> None:
         """Set an AOF aside that has been shortened, perhaps on purpose, if another node's copy may come to replace it.
@@ -383,6 +391,7 @@ class AppendOnlyFile:
             self._replication.flush()
             self._enable()
             self._is_recording = False
+            self.retention.start(is_new_aof=True)
             self._reply_gate.on_fsync(_NOTHING_FSYNCED)
             if self._rdb_saver.can_save:
                 self._start_rewrite()
@@ -479,6 +488,7 @@ class AppendOnlyFile:
             error = error or "the rewrite after a full sync has failed"
         self.write_error = f"MISCONF Errors writing to the AOF file: {error}" if error else ""
         core.flags.set(SlowPathFlags.AOF_FAILED, bool(error))
+        self.retention.record_role()
         if not self._is_complete:
             self._reply_gate.on_fsync(_NOTHING_FSYNCED)
         elif self.writer.has_base:
@@ -560,6 +570,7 @@ class AppendOnlyFile:
             self.lacks_synced_data = False
             self._report_storage()  # Before any reply, or a restart would not trust the files that have its write.
             self.writer.on_base_written()
+            self.retention.record_role()
         manifest, directory = self.directory.manifest, self.directory
         self._measure_size()
         directory.manifest = manifest.without_history()

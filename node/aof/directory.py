@@ -23,6 +23,7 @@ from pathlib import Path
 
 from hashslot.node.aof import length_record
 from hashslot.node.aof.manifest import BASE, INCREMENT, Manifest, ManifestEntry, ManifestError, parse_manifest
+from hashslot.node.aof.retained_files import RETAINED_DIRECTORY, name_generation, read_creation_time_s
 from hashslot.node.aof.writer import IncrementFile, get_failure_marker, mark_on_failure
 from hashslot.node.base.files import fsync_directory, remove_unneeded_file, sync_path, write_atomically
 from hashslot.node.base.logs import log
@@ -56,6 +57,8 @@ class AofDirectory:
         """The manifest on disk, as far as this process knows."""
         self.unused: set[ManifestEntry] = set()
         """Files of failed rewrites. A manifest on disk may still list them."""
+        self.retention_lock = threading.Lock()
+        """Held by the thread that moves files to `retained_path`, or deletes them there."""
 
     @property
     def _base_name(self) -> str:
@@ -71,6 +74,16 @@ class AofDirectory:
     def manifest_path(self) -> Path:
         """The path of the AOF's manifest file: `<appendfilename>.manifest` in the AOF directory."""
         return self.path / f"{self._base_name}.manifest"
+
+    @property
+    def retained_path(self) -> Path:
+        """The path of the directory that keeps replaced files (`retained_files.py`)."""
+        return self.path / RETAINED_DIRECTORY
+
+    @property
+    def _retains_files(self) -> bool:
+        """Whether replaced files are moved to `retained_path`, instead of being deleted."""
+        return self._config.retains_aof and self._config.appendonly
 
     def file_path(self, entry: ManifestEntry) -> Path:
         """Return the path of the file that a manifest entry names."""
@@ -156,8 +169,18 @@ class AofDirectory:
         with self._lock:
             if is_wanted():
                 self.ensure_exists()
+                self._retain_manifest(manifest)
                 write_atomically(self.manifest_path, manifest.serialize())
                 self._last_written = manifest
+
+    def _retain_manifest(self, successor: Manifest) -> None:
+        """Keep a list of the files that `successor` replaces, if it has another base. An error leaves a gap in the past."""
+        old = self.manifest
+        if self._retains_files and old.base and successor.base and old.base != successor.base:
+            replaced = Manifest(old.base, tuple(entry for entry in old.increments if entry not in successor.increments))
+            with suppress(OSError), self.retention_lock:
+                name = name_generation(replaced, read_creation_time_s(self.file_path(successor.base)))
+                write_atomically(self.retained_path / name, replaced.serialize())
 
     def ensure_exists(self) -> None:
         """Create the directory if necessary, and fsync its parent once: an existing directory may not be durable yet."""
@@ -354,11 +377,16 @@ class AofDirectory:
         return increment
 
     def remove_history(self, manifest: Manifest) -> None:
-        """Delete the obsolete AOF files that `manifest` lists as history, then rewrite the manifest file without them.
+        """Delete or retain the AOF files that `manifest` lists as history, then rewrite the manifest file without them.
 
         The caller must already have written `manifest` to disk. If a newer manifest has been written since, the
         manifest file is left alone. I/O errors are not raised.
         """
+        if self._retains_files:
+            with self.retention_lock:
+                for entry in manifest.history:
+                    with suppress(OSError):
+                        self.file_path(entry).replace(self.retained_path / entry.name)
         for entry in manifest.history:
             try:
                 self._remove_file(entry)

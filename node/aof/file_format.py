@@ -17,7 +17,7 @@ from hashslot.node.protocol.resp import encode_request
 from hashslot.node.replication.stream_parser import StreamParser
 from hashslot.node.text.numbers import is_replication_offset
 
-POSITION_PREFIX = b"#AT:"
+POSITION_PREFIX, TIMESTAMP_PREFIX = b"#AT:", b"#TS:"
 _SCAN_BYTES = 1 << 20
 _FIRST_HEADER = re.compile(rb"(?:#[^\n]*\n)*\*\d+(\r*)\n")
 """Matches the comment lines that open a file and the first line of a request, and captures the CRs that end that line."""

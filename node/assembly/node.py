@@ -482,6 +482,7 @@ class Node:
         cluster = self.cluster
         if cluster is None:
             return
+        self.aof.retention.record_role()
         may_lack_data = restarts.may_lack_data(cluster) and (cluster.myself.owns_slots or cluster.is_inquiring)
         if may_lack_data != bool(self.flags.mask & _MAY_LACK_DATA):
             self.flags.set(SlowPathFlags.MAY_LACK_DATA, may_lack_data)

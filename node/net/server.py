@@ -199,6 +199,8 @@ class NodeServer:
                 self._report_lost_aof()
                 if self.config.appendonly:
                     self.node.aof.start()
+                else:
+                    self.node.aof.retention.delete_all()
             except OSError as cause:
                 error = LoadError(
                     f"Cannot write the append-only file: {cause.filename or self.config.dir}: {cause.strerror}"
@@ -663,6 +665,7 @@ class NodeServer:
         node.key_access.tick()
         node.blocking.tick()
         node.rdb_saver.tick(now_ms)
+        node.aof.retention.tick(now_ms, monotonic_ms())
         node.hotkeys.tick()
         node.maint_notifications.poll()
         node.stats.sample(node.commands.count_calls(), now_ms)
@@ -688,6 +691,7 @@ class NodeServer:
             node.migrations.tick()
             node.rdb_saver.tick(now_ms)
         node.aof.tick(now_ms, monotonic_ms())  # Acknowledged writes must reach the disk even during a long script.
+        node.aof.retention.tick(now_ms, monotonic_ms())
         node.shutdown.tick(monotonic_ms())
         node.hotkeys.tick()
         node.maint_notifications.poll()

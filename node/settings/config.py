@@ -150,6 +150,11 @@ class Config(
             self.set_many({"appendfsync": "always"})
 
     @property
+    def retains_aof(self) -> bool:
+        """Whether replaced AOF files are kept, so that the cluster's past can be restored."""
+        return self.cluster_enabled and self.aof_retention > 0
+
+    @property
     def needs_durable_default(self) -> bool:
         """Whether `appendfsync` must become `always`, without which a synchronous shard needs an operator after a reboot."""
         return self.sync_eligible and self.appendonly and "appendfsync" not in self.given_names

@@ -83,6 +83,8 @@ class FileSettings:
     auto_aof_rewrite_min_size = MemorySize(64 * MB)
     aof_load_corrupt_tail_max_size = Int(0, high=LLONG_MAX)
     aof_load_truncated = Bool(True)
+    aof_retention = Int(3600)
+    aof_retention_max_size = MemorySize(4096 * MB)
     aof_rewrite_incremental_fsync = Bool(True)
     aof_timestamp_enabled = Bool(False)
     aof_use_rdb_preamble = Bool(True)

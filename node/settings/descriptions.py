@@ -28,6 +28,11 @@ SUPPORTED = {
     "aof-load-truncated": (
         "If the AOF ends in the middle of a command, truncate it there and start. With `no`, startup fails."
     ),
+    "aof-retention": (
+        "Seconds for which a cluster node keeps the AOF files that a rewrite has replaced, for `hashslot cluster restore "
+        "--until`. 0: keep none."
+    ),
+    "aof-retention-max-size": "The most that a node keeps for `aof-retention`. It keeps less if its disk is nearly full.",
     "aof-timestamp-enabled": "Add a timestamp to the AOF for each second in which there are writes.",
     "appenddirname": "Directory for the AOF's files, inside `dir`.",
     "appendfilename": "Prefix of the names of the AOF's files.",

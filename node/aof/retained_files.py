@@ -1,0 +1,97 @@
+"""The files from which a cluster's past can be restored, in the directory `retained` of each AOF. Performs I/O: files.
+
+    appendonlydir/retained/roles.jsonl                  a `RoleRecord` for each change of the node's role or slots
+                           1798000000.3.generation      the manifest of an AOF that a rewrite replaced at that Unix time
+                           appendonly.aof.3.base.rdb    the files that such manifests list
+                           removed-ID/                  the AOF directory of a node that has left the cluster
+
+An AOF's timestamps give the node's data at any second, and the records say which node's data counted for each slot.
+"""
+
+from __future__ import annotations
+
+import math
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+from msgspec import Struct
+
+from hashslot.cluster.slots import SlotRange
+from hashslot.node.aof.file_format import read_base_fields
+from hashslot.node.aof.manifest import Manifest, ManifestError, parse_manifest
+
+RETAINED_DIRECTORY = "retained"
+ROLES_FILE = "roles.jsonl"
+GENERATION_SUFFIX = ".generation"
+REMOVED_NODE_PREFIX = "removed-"
+_HEADER_BYTES = 4096
+
+
+class RoleRecord(Struct, frozen=True, omit_defaults=True):
+    """A node's part in its cluster, from `time_ms` on. A replica has only the time.
+
+    Attributes:
+        shard: The shard whose primary the node is.
+        importing: The slots that it imports key by key. It has the only copy of some of their keys.
+        incoming: The slots that it imports atomically. It has all their keys once their owner has given them up.
+        lacks_data: Whether its AOF is off or incomplete.
+    """
+
+    time_ms: int
+    shard: str = ""
+    config_epoch: int = 0
+    slots: tuple[SlotRange, ...] = ()
+    importing: tuple[SlotRange, ...] = ()
+    incoming: tuple[SlotRange, ...] = ()
+    lacks_data: bool = False
+
+    def encode(self) -> bytes:
+        """Return the record's line. It begins with the newline, so that it cannot join a line that a crash has torn."""
+        return b"\n" + msgspec.json.encode(self)
+
+
+class Generation(Struct, frozen=True):
+    """A base and its incremental files. They give the data at the start of each second after `start_s`, up to `end_s`."""
+
+    manifest_path: Path
+    files: list[Path]
+    start_s: int
+    end_s: float
+
+
+def read_roles(aof_directory: Path) -> list[RoleRecord]:
+    """Return the records of the node with this AOF directory, without any torn ones. Raises: OSError."""
+    records = []
+    for line in (aof_directory / RETAINED_DIRECTORY / ROLES_FILE).read_bytes().splitlines():
+        with suppress(msgspec.DecodeError):
+            records.append(msgspec.json.decode(line, type=RoleRecord))
+    return records
+
+
+def read_creation_time_s(base: Path) -> int:
+    """Return the Unix time at which the snapshot in the AOF file `base` began, or 0 if it has none. Raises: OSError."""
+    with base.open("rb") as file:
+        return int(read_base_fields(file.read(_HEADER_BYTES)).get(b"ctime", 0))
+
+
+def name_generation(manifest: Manifest, end_s: int) -> str:
+    """Return the name under which to retain `manifest`, whose AOF was replaced at `end_s`."""
+    return f"{end_s}.{manifest.data_files[0].sequence}{GENERATION_SUFFIX}"
+
+
+def list_generations(aof_directory: Path) -> list[Generation]:
+    """Return the complete generations in an AOF directory, oldest first. The current AOF is the last, and has no end.
+
+    Raises: OSError if a file exists, but cannot be read.
+    """
+    retained = aof_directory / RETAINED_DIRECTORY
+    generations = []
+    for path in [*aof_directory.glob("*.manifest"), *retained.glob(f"[0-9]*{GENERATION_SUFFIX}")]:
+        with suppress(FileNotFoundError, ManifestError, IndexError, ValueError):
+            names = [entry.name for entry in parse_manifest(path.read_bytes()).data_files]
+            files = [aof_directory / name if (aof_directory / name).exists() else retained / name for name in names]
+            end_s = int(path.name.partition(".")[0]) if path.parent == retained else math.inf
+            if all(file.exists() for file in files) and not path.name.startswith("outdated."):
+                generations.append(Generation(path, files, read_creation_time_s(files[0]), end_s))
+    return sorted(generations, key=lambda generation: (generation.end_s, generation.start_s))
