@@ -17,6 +17,10 @@ Advance = Callable[[int], None]
 """Receives a number of bytes that are done."""
 
 
+def ignore_progress(count: int) -> None:
+    """Do nothing with `count`, as the `Advance` of work that shows no progress."""
+
+
 @contextmanager
 def show_progress(activity: str, total_bytes: int | None) -> Iterator[Advance]:
     """Show the progress of `activity` on standard error: as a bar on a terminal, and otherwise as a line now and then."""

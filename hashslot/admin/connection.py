@@ -184,6 +184,18 @@ class AdminConnection:
         except OSError as error:
             raise NodeUnreachable(self.host, self._explain_connection_error(error)) from None
 
+    def poll_stream(self, requests: Sequence[Sequence[CommandArg]], timeout_s: float) -> bytes:
+        """After `stream`, send `requests` that get no reply, and return the next bytes that arrive within `timeout_s`.
+
+        Raises: NodeUnreachable if the connection fails or ends.
+        """
+        assert self._connection is not None
+        try:
+            self._connection.send(requests)
+            return self._connection.poll_bytes(timeout_s)
+        except OSError as error:
+            raise NodeUnreachable(self.host, self._explain_connection_error(error)) from None
+
     def _execute_pipeline(self, requests: list[Sequence[CommandArg]], encode: RequestEncoder = encode_requests) -> list[Any]:
         """Send `requests` as one pipeline and return their replies. Closes the connection on any failure.
 
@@ -251,7 +263,7 @@ class AdminConnection:
         """Return a short explanation of a connection `error`, with a hint at the likely cause."""
         text, uses_tls = str(error), self.uses_tls
         if isinstance(error, NodeReplyError):
-            return _explain_refusal(text)
+            return _explain_refusal(text, self._connect_options.auth_hint)
         if isinstance(error, TimeoutError):
             hint = ": does this port use TLS?" if uses_tls and not self.has_answered else ""
             return f"no answer within {self._connect_options.timeout_s:g} s{hint}"
@@ -288,10 +300,14 @@ class AdminConnection:
             self._connection = None
 
 
-def _explain_refusal(text: str) -> str:
-    """Return an explanation of the error `text` with which a node has refused a connection or a login."""
+def _explain_refusal(text: str, own_hint: str) -> str:
+    """Return an explanation of the error `text` with which a node has refused a connection or a login.
+
+    `own_hint` replaces the advice about the usual options.
+    """
+    hint = own_hint or AUTH_HINT
     if "without any password" in text:
-        return UNEXPECTED_PASSWORD
+        return "it has no password set, but one was given: omit it" if own_hint else UNEXPECTED_PASSWORD
     if text.startswith("NOAUTH"):
-        return f"it requires a password: {AUTH_HINT}"
-    return f"it rejected the password: {AUTH_HINT}" if text.startswith("WRONGPASS") else text.removeprefix("ERR ")
+        return f"it requires a password: {hint}"
+    return f"it rejected the password: {hint}" if text.startswith("WRONGPASS") else text.removeprefix("ERR ")

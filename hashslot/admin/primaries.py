@@ -11,7 +11,7 @@ from hashslot.admin.connection import AdminConnection, AdminError, CommandArg, E
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import parse_info_fields
-from hashslot.cluster.slots import key_slot
+from hashslot.cluster.slots import SlotRange, key_slot, slots_to_ranges
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.health.checks import find_problems
@@ -46,6 +46,14 @@ class Primaries:
             by_id = {node: cluster.connection_to(node) for node in observed.slots}
             self.connections = [by_id[node] for node in by_id if observed.slots[node] or observed.members[node].is_reachable]
             self.owners = [None if node is None else by_id[node] for node in observed.owners]
+
+    def list_owners(self) -> list[AdminConnection]:
+        """Return the connections to the primaries that own slots, in the order of their first slots."""
+        return [owner for owner in dict.fromkeys(self.owners) if owner is not None]
+
+    def list_slot_ranges(self, owner: AdminConnection) -> list[SlotRange]:
+        """Return the slots of `owner`."""
+        return slots_to_ranges(slot for slot, each in enumerate(self.owners) if each is owner)
 
     def refresh(self) -> None:
         """Query the cluster again. Raises: AdminError if the node that the user named does not answer."""

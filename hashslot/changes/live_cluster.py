@@ -36,6 +36,7 @@ from hashslot.local.launching.tls_setup import build_client_options
 from hashslot.local.records.description import build_cluster_record, describe_cluster
 from hashslot.local.records.detached import find_detached
 from hashslot.local.records.run_directory import has_launcher, read_own_record, update_record
+from hashslot.node.aof.retained_files import REMOVED_NODE_PREFIX, RETAINED_DIRECTORY, read_roles
 from hashslot.node.replication.discarded import DIRECTORY_NAME as DISCARDED_DIRECTORY
 from hashslot.node.settings.config import Config
 from hashslot.node.text.terminal import format_command
@@ -199,6 +200,16 @@ class LiveCluster:
             kept = discarded.rename(self.setup.directory / f"{DISCARDED_DIRECTORY}-{child.address.port}-{child.id[:8]}")
             display.print_line(f"The files that {child.name} has set aside are kept in {kept}.")
 
+    def _keep_past(self, child: ChildNode) -> None:
+        """Move the AOF of `child`, which has the past of its former slots, to a node that deletes it in due time."""
+        pattern = f"*/{RETAINED_DIRECTORY}"
+        heirs = [path for other in self.setup.children if other is not child for path in other.directory.glob(pattern)]
+        for retained in child.directory.glob(pattern) if heirs else ():
+            with suppress(OSError):
+                if any(record.shard for record in read_roles(retained.parent)):
+                    retained.parent.touch()  # Its age counts from now.
+                    retained.parent.rename(heirs[0] / f"{REMOVED_NODE_PREFIX}{child.id}")
+
     def remove_node(self, child: ChildNode, *, keeps_files: bool = False) -> None:
         """Stop the node `child`, which is not a member of the cluster, and delete its files unless it `keeps_files`."""
         setup = self.setup
@@ -206,6 +217,7 @@ class LiveCluster:
         self.launcher.send_order("remove", child)
         if not keeps_files:
             self._keep_discarded_files(child)
+            self._keep_past(child)
             shutil.rmtree(child.directory, ignore_errors=True)
         setup.children[:] = [other for other in setup.children if other.name != child.name]
         setup.manifest = replace(

@@ -82,7 +82,9 @@ def status(as_json: bool, user: str, password: str | None, **selection: Any) -> 
     is_chosen = any(value is not None for value in selection.values())
     if as_json:
         entries = [
-            to_builtins(server) | {"health": summary.health, "reason": summary.reason, "remedies": summary.remedies}
+            to_builtins(server)
+            | {"health": summary.health, "reason": summary.reason, "remedies": summary.remedies}
+            | {"restorable_since": _find_restorable_since(server)}
             for server, summary in checked
         ]
         echo(json.dumps(to_builtins(entries), indent=2))
@@ -122,6 +124,19 @@ def _print_statuses(checked: Sequence[tuple[RunningServer, HealthSummary]]) -> N
             echo(f"{server.url}: {summary.reason}.")
         for line in format_remedies(summary.remedies):
             echo(line)
+        if since := _find_restorable_since(server):
+            echo(f"{server.url}: `hashslot cluster restore --until` can go back to {since}.")
+
+
+def _find_restorable_since(server: RunningServer) -> str | None:
+    """Return the earliest time that can be restored from the directory of the cluster `server`, or None."""
+    from hashslot.admin.backup.past import ClusterPast, find_aof_directories, format_time
+
+    with suppress(OSError):
+        if server.kind == "cluster":
+            earliest_s = ClusterPast(find_aof_directories([Path(server.directory)])).find_earliest_s()
+            return None if earliest_s is None else format_time(earliest_s)
+    return None
 
 
 @click.command()

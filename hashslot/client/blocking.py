@@ -109,12 +109,20 @@ class BlockingConnection:
 
         Raises: OSError if the connection fails.
         """
+        if data := self.poll_bytes(timeout_s):
+            self._reader.feed(data)
+        return self._reader.take_all()
+
+    def poll_bytes(self, timeout_s: float) -> bytes:
+        """Like `receive_bytes`, but return b"" if nothing arrives within `timeout_s`."""
         usual_timeout_s = self._socket.gettimeout()
         self._socket.settimeout(timeout_s)
-        with suppress(TimeoutError):
-            self._reader.feed(self._socket.recv(1 << 18))
-        self._socket.settimeout(usual_timeout_s)
-        return self._reader.take_all()
+        try:
+            return self.receive_bytes()
+        except TimeoutError:
+            return b""
+        finally:
+            self._socket.settimeout(usual_timeout_s)
 
     def receive_bytes(self) -> bytes:
         """Return the next bytes that arrive, unparsed, as after PSYNC. Raises: OSError if the connection fails or ends."""

@@ -103,6 +103,8 @@ class ConnectOptions:
     timeout_s: float = 10.0
     """The timeout for connecting and for each reply."""
     tls: TlsOptions | None = None
+    auth_hint: str = ""
+    """How to give this login, if the usual options are for another server."""
 
     @property
     def credentials(self) -> tuple[str, ...]:

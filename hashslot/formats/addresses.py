@@ -1,7 +1,8 @@
-"""Parse the address of a server: HOST:PORT, or a redis:// or rediss:// URL. No I/O."""
+"""Parse the address of a server: HOST:PORT, or a redis:// or rediss:// URL. Performs I/O: looks for a file of that name."""
 
 from __future__ import annotations
 
+import os
 import re
 from dataclasses import dataclass, field
 from urllib.parse import parse_qsl, unquote, urlsplit
@@ -57,6 +58,11 @@ def explain_unused_database(database: int) -> str:
 def explain_refused_database(database: int) -> str:
     """Return the error of a command that was given a `database`, but could write to another one."""
     return f"this command cannot be limited to database {database}, and could change other keys. Leave the database out"
+
+
+def is_server_address(name: str) -> bool:
+    """Return whether the source `name` is the address of a server, and not a file."""
+    return re.search(r"://|:\d+$", name) is not None and not os.path.exists(name)
 
 
 def parse_address(text: str) -> ServerAddress:

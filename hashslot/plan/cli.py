@@ -90,7 +90,8 @@ def plan(
     A SOURCE is a MONITOR log, a list of keys, a table with a header, an RDB file, an AOF, saved slot statistics, or
     [HOST:]PORT. Files may be compressed, and - is standard input. An error has the exit status 2.
     """
-    from hashslot.plan.sources import expand_port, is_server_address
+    from hashslot.formats.addresses import is_server_address
+    from hashslot.plan.sources import expand_port
     from hashslot.plan.text_report import format_text
 
     if isinstance(sys.stdout, io.TextIOWrapper):

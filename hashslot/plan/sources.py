@@ -4,9 +4,9 @@
     for record in source.read():  # LoggedRequest, KeyCount, StoredKey, SlotStatistics or FunctionRecord
         ...
 
-A source is a MONITOR log, a key list, a request trace, an RDB file, an AOF (a file, its manifest or its directory), saved
-slot statistics, or the address of a running server. Files may be compressed, and `-` is standard input. The format is
-detected from the contents, and only a block of the input is in memory at a time.
+A source is a MONITOR log, a key list, a request trace, an RDB file, a backup, an AOF (a file, its manifest or its
+directory), saved slot statistics, or the address of a running server. Files may be compressed, and `-` is standard input.
+The format is detected from the contents, and only a block of the input is in memory at a time.
 """
 
 from __future__ import annotations
@@ -18,8 +18,10 @@ from collections.abc import Callable, Iterator
 from itertools import chain, islice
 from pathlib import Path
 
+from hashslot.admin.backup.manifest import MANIFEST_NAME
 from hashslot.client.defaults import AUTH_VARIABLES
 from hashslot.client.options import ConnectOptions
+from hashslot.formats.addresses import is_server_address
 from hashslot.formats.aof_files import list_aof_files
 from hashslot.formats.input_file import STANDARD_INPUT
 from hashslot.node.aof.file_format import CorruptAofError
@@ -43,11 +45,6 @@ _JSON_START = re.compile(rb'\s*(\{\s*"[^"]*"\s*:|\[\s*["{\]]|\{\s*\}\s*$)')
 
 ProgressCallback = Callable[[str, float | None], None]
 """Receives the name of a source and the fraction of it that has been read, or None if that is unknown."""
-
-
-def is_server_address(name: str) -> bool:
-    """Return whether the source `name` is the address of a server, and not a file."""
-    return re.search(r"://|:\d+$", name) is not None and not os.path.exists(name)
 
 
 def expand_port(name: str | os.PathLike[str]) -> str:
@@ -108,6 +105,8 @@ class WorkloadSource:
             if self._server is not None:
                 self.format = "running server"
                 yield from read_server(*self._server, self._monitor_s, self.notes, self._report_progress)
+            elif Path(self.name, MANIFEST_NAME).exists():
+                yield from self._read_backup()
             elif Path(self.name).is_dir() or self.name.endswith(".manifest"):
                 yield from self._read_aof_files()
             else:
@@ -123,6 +122,19 @@ class WorkloadSource:
         """Pass `fraction` to the progress callback, if there is one."""
         if self._on_progress is not None:
             self._on_progress(self.name, fraction)
+
+    def _read_backup(self) -> Iterator[SourceRecord]:
+        """Yield the records of the files in a backup's directory."""
+        from hashslot.admin.backup.source import open_rdb_files
+        from hashslot.admin.connection import AdminError
+
+        try:
+            files = open_rdb_files([Path(self.name)]).files
+        except (AdminError, OSError) as error:
+            raise PlanError(f"{error}.") from None
+        self.format = "backup"
+        for file in files:
+            yield from parse_rdb_and_aof(read_blocks(str(file.path), self._report_progress), self.notes)
 
     def _read_aof_files(self) -> Iterator[SourceRecord]:
         """Yield the records of the files that an AOF's manifest lists."""

@@ -72,6 +72,11 @@ def list_records(table: RawKeyTable) -> list[KeyRecord]:
     ]
 
 
+def list_batch_records(batch: KeyBatch) -> list[KeyRecord]:
+    """Return all keys of `batch` one by one."""
+    return [record for each in batch for record in ([each] if isinstance(each, KeyRecord) else list_records(each))]
+
+
 class _SkippingCursor(RdbCursor):
     """A cursor that can skip strings. `saved_bytes` is what compression has saved in those, until it is reset."""
 

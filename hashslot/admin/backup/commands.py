@@ -5,21 +5,32 @@ Expensive imports are inside the commands, because `hashslot --help` imports thi
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import os
+import re
+import time
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
 from hashslot.admin.options import PLAN_OPTIONS, admin_command, confirm_plan
-from hashslot.formats.option_types import ADDRESS, ADDRESS_FOR_WRITES
+from hashslot.formats.option_types import ADDRESS, ADDRESS_FOR_WRITES, OptionType, warn_about_unused_parts
 from hashslot.formats.sentences import end_sentence
 
 if TYPE_CHECKING:
     from hashslot.admin.backup.restore import ExistingKeys
+    from hashslot.admin.backup.selection import KeySelection
     from hashslot.client.options import ConnectOptions
     from hashslot.formats.host_port import HostPort
+
+SOURCE_AUTH_VARIABLE = "HASHSLOT_SOURCE_AUTH"
+_SOURCE_AUTH_HINT = f"give the source's login as redis://USER:PASSWORD@HOST:PORT, or its password in {SOURCE_AUTH_VARIABLE}"
+_UNCHANGED = "Nothing was changed"
+_UNFINISHED = "The restore is unfinished, and the same command continues it"
 
 backup_commands = click.Group()
 """Holds the commands until `cli.py` adds them to `hashslot cluster`."""
@@ -41,11 +52,59 @@ def backup(connect_options: ConnectOptions, entry: HostPort, directory: Path, al
     from hashslot.admin.backup.create import create_backup
     from hashslot.admin.primaries import connect_to_primaries
 
-    with _explain_failure("No backup was made"), connect_to_primaries(entry, connect_options) as primaries:
+    with _explain_failure(lambda: "No backup was made"), connect_to_primaries(entry, connect_options) as primaries:
         create_backup(primaries, directory, allows_incomplete=allow_incomplete)
 
 
+def _parse_until(text: str) -> int:
+    """Return the Unix time that `text` gives as an age, or as a time with its zone. Raises: ValueError."""
+    from datetime import datetime
+
+    from hashslot.formats.units import has_time_unit, parse_duration
+
+    text = text.strip()
+    if has_time_unit(age := text.lower().removesuffix("ago")):
+        until_s = time.time() - parse_duration(age, "s")
+    else:
+        try:
+            moment = datetime.fromisoformat(re.sub(r" *(UTC|GMT)$", "Z", text.upper()))
+        except ValueError:
+            raise ValueError(f"{text!r} is neither an age, such as 10m, nor a time, such as 2027-01-05T14:30:00Z") from None
+        if moment.tzinfo is None:
+            raise ValueError(f"{text!r} has no time zone. For this machine's, write {moment.astimezone().isoformat()}")
+        until_s = moment.timestamp()
+    if not 0 <= until_s <= time.time():
+        raise ValueError(f"{text!r} is {'too long ago' if until_s < 0 else 'in the future'}")
+    return int(until_s)
+
+
+def _parse_database_prefix(text: str) -> tuple[int, str]:
+    """Return the database and the prefix in N=PREFIX. Raises: ValueError."""
+    number, equals, prefix = text.partition("=")
+    if not equals or not number.strip().isdecimal():
+        raise ValueError(f"{text!r} is not a database and a prefix, such as 1=cache:")
+    return int(number), prefix
+
+
 @admin_command(backup_commands, "restore")
+@click.option("--match", "patterns", multiple=True, metavar="PATTERN", help="Take only these keys, as in KEYS. Repeatable.")
+@click.option(
+    "--tag", "tags", multiple=True, metavar="RULE", help="Rename keys by a rule of `plan`, such as 'user:{*}:*'. Repeatable."
+)
+@click.option(
+    "--db",
+    "prefixes",
+    multiple=True,
+    type=OptionType("n=prefix", _parse_database_prefix),
+    help="Move the keys of a database to database 0, under a prefix. Repeatable.",
+)
+@click.option(
+    "--until",
+    "until_s",
+    type=OptionType("time", _parse_until),
+    help="Restore the data as it was before this second: an age such as 10m, or a time such as 2027-01-05T14:30:00Z.",
+)
+@click.option("--follow", is_flag=True, help="Keep copying a server's changes, until you type `finish` or send SIGUSR1.")
 @click.option(
     "--existing",
     type=click.Choice(("refuse", "keep", "replace")),
@@ -63,43 +122,114 @@ def backup(connect_options: ConnectOptions, entry: HostPort, directory: Path, al
 )
 @PLAN_OPTIONS
 @click.argument("entry", metavar="ADDRESS", type=ADDRESS_FOR_WRITES)
-@click.argument("paths", nargs=-1, required=True, metavar="DIR|FILE...", type=click.Path(exists=True, path_type=Path))
+@click.argument("paths", nargs=-1, required=True, metavar="URL|DIR|FILE...")
 def restore(
     connect_options: ConnectOptions,
     entry: HostPort,
-    paths: tuple[Path, ...],
+    paths: tuple[str, ...],
+    patterns: tuple[str, ...],
+    tags: tuple[str, ...],
+    prefixes: tuple[tuple[int, str], ...],
+    until_s: int | None,
+    follow: bool,
     existing: ExistingKeys,
     skip_unsupported: bool,
     allow_incomplete: bool,
     yes: bool,
     dry_run: bool,
 ) -> None:
-    """Load a backup or RDB files into a cluster or a server.
+    """Load a backup, a running server or a cluster's past.
 
-    The target may have any number of shards. The files, their types and the target's room are checked before anything is
-    written, and the keys are counted at the end. The command then waits until the replicas and the append-only files have
-    them. After an interruption, run the same command again.
+    The target at ADDRESS is a cluster of any size, or a server. The source is a backup, RDB files, the directory of a
+    cluster or of an AOF, or the URL of a running server or cluster. The URL has the source's own login, whose password may
+    also be in HASHSLOT_SOURCE_AUTH. Everything is checked before anything is written. A copy of a server ends with a
+    comparison of all keys. After an interruption, run the same command again.
 
     \b
       hashslot cluster restore 127.0.0.1:7000 backups/monday
-      hashslot cluster restore 127.0.0.1:7000 dump.rdb --existing keep
+      hashslot cluster restore 127.0.0.1:7000 redis://old-server:6379 --db 1=cache: --follow
+      hashslot cluster restore 127.0.0.1:7000 ./data --until 10m --match 'orders:*' --existing replace
     """
+    import tempfile
+
+    from hashslot.admin.backup.finish_request import FinishRequest
     from hashslot.admin.backup.restore import BackupRestorer
-    from hashslot.admin.backup.source import RestoreSource
+    from hashslot.admin.backup.server_copy import CopyOptions, ServerCopy, ServerSide
+    from hashslot.admin.backup.source import open_files
     from hashslot.admin.primaries import connect_to_primaries
 
-    with connect_to_primaries(entry, connect_options) as primaries:
-        with _explain_failure("Nothing was changed"):
-            restorer = BackupRestorer(RestoreSource(paths), primaries, existing, skip_unsupported)
-            definitions = restorer.check(allows_incomplete=allow_incomplete)
-        if confirm_plan(yes, dry_run, "Restore this data?"):
-            with _explain_failure("The restore is unfinished, and the same command continues it"):
-                restorer.run(definitions)
+    selection, server = _build_selection(patterns, tags, prefixes), _find_source_server(paths, connect_options)
+    if follow and (server is None or existing != "refuse"):
+        raise click.UsageError("--follow needs the URL of a running server, and an empty target without --existing.")
+    if until_s is not None and server is not None:
+        raise click.UsageError("--until reads a cluster's files. Give its directory, and not its address.")
+    with tempfile.TemporaryDirectory(prefix="hashslot-restore-") as directory:
+        scratch, confirm = Path(directory), partial(confirm_plan, yes, dry_run, "Restore this data?")
+        if server is not None and existing == "refuse":
+            request = FinishRequest(is_wanted=follow)
+            options = CopyOptions(
+                selection=selection, skips_unsupported=skip_unsupported, allows_incomplete=allow_incomplete, follows=follow,
+                confirm=confirm, should_finish=request.is_made, on_not_quiet=request.refuse,
+            )  # fmt: skip
+            copy = ServerCopy(ServerSide(*server, is_followed=follow), ServerSide(entry, connect_options), options, scratch)
+            with _explain_failure(lambda: _UNFINISHED if copy.has_written else _UNCHANGED):
+                copy.run()
+            return
+        with connect_to_primaries(entry, connect_options) as primaries:
+            with _explain_failure(lambda: _UNCHANGED):
+                if server is None:
+                    source = open_files(list(map(Path, paths)), until_s, scratch)
+                else:
+                    with (side := ServerSide(*server)).connect() as servers:
+                        source = side.take_snapshot(servers, scratch)
+                source.selection = selection
+                source.fingerprint += selection.description
+                restorer = BackupRestorer(source, primaries, existing, skip_unsupported)
+                definitions = restorer.check(allows_incomplete=allow_incomplete)
+            if confirm():
+                with _explain_failure(lambda: _UNFINISHED):
+                    restorer.run(definitions)
+
+
+def _build_selection(patterns: Sequence[str], tags: Sequence[str], prefixes: Sequence[tuple[int, str]]) -> KeySelection:
+    """Return the selection that --match, --tag and --db give. Raises: click.UsageError."""
+    from hashslot.admin.backup.selection import KeySelection
+
+    if len(dict(prefixes)) < len(set(prefixes)):
+        raise click.UsageError("--db gives one database two prefixes. Choose one.")
+    try:
+        return KeySelection(patterns, tags, dict(prefixes))
+    except ValueError as error:
+        raise click.UsageError(str(error)) from None
+
+
+def _find_source_server(paths: Sequence[str], target_options: ConnectOptions) -> tuple[HostPort, ConnectOptions] | None:
+    """Return the server that `paths` name, with its own login and TLS, or None for files. Raises: click.UsageError."""
+    from hashslot.admin.connection import apply_url_options
+    from hashslot.client.options import ConnectOptions
+    from hashslot.formats.addresses import is_server_address, parse_address
+    from hashslot.formats.host_port import HostPort
+
+    if not any(map(is_server_address, paths)):
+        if missing := [path for path in paths if not os.path.exists(path)]:
+            raise click.UsageError(f"Path {missing[0]!r} does not exist. For a running server, give its URL or HOST:PORT.")
+        return None
+    if len(paths) > 1:
+        raise click.UsageError("Give one server as the source. Any one node stands for its whole cluster.")
+    try:
+        address = parse_address(paths[0])
+    except ValueError as error:
+        raise click.UsageError(f"Invalid source: {error}.") from None
+    if address.database:
+        raise click.UsageError("All databases of the source are copied. Leave the database out of its URL, and see --db.")
+    warn_about_unused_parts(address)
+    options = ConnectOptions(password=os.environ.get(SOURCE_AUTH_VARIABLE, ""), timeout_s=target_options.timeout_s)
+    return HostPort(address.host, address.port), apply_url_options(address, replace(options, auth_hint=_SOURCE_AUTH_HINT))
 
 
 @contextmanager
-def _explain_failure(consequence: str) -> Iterator[None]:
-    """Append the sentence `consequence` to the error message if the `with` block fails, or on Ctrl-C or SIGTERM."""
+def _explain_failure(describe_consequence: Callable[[], str]) -> Iterator[None]:
+    """Append the sentence `describe_consequence()` to the error if the `with` block fails, or on Ctrl-C or SIGTERM."""
     from hashslot.admin.connection import AdminError
     from hashslot.admin.interrupt import Interrupted, interrupt_on_sigterm
 
@@ -107,8 +237,11 @@ def _explain_failure(consequence: str) -> Iterator[None]:
         with interrupt_on_sigterm():
             yield
     except AdminError as error:
-        raise AdminError(f"{end_sentence(str(error))} {consequence}.") from None
+        raise AdminError(f"{end_sentence(str(error))} {describe_consequence()}.") from None
+    except OSError as error:
+        reason = f"cannot write a temporary file: {error.strerror or error}. Make room, or set TMPDIR"
+        raise AdminError(f"{reason}. {describe_consequence()}.") from None
     except MemoryError:
-        raise AdminError(f"this machine lacks the memory for the largest value. {consequence}.") from None
+        raise AdminError(f"this machine lacks the memory for the largest value. {describe_consequence()}.") from None
     except KeyboardInterrupt:
-        raise Interrupted(f"interrupted. {consequence}.") from None
+        raise Interrupted(f"interrupted. {describe_consequence()}.") from None

@@ -1,39 +1,34 @@
 """Write the backup of a cluster or a standalone server. Performs I/O.
 
-A backup is complete if and only if it has a manifest, which is written last. The shards take their snapshots at slightly
-different moments, so a key that moved in between could be in none. The backup therefore fails unless every slot stays with
-the same primary, in the same config epoch, from before the first snapshot until after the last.
+A backup is complete if and only if it has a manifest, which is written last.
 """
 
 from __future__ import annotations
 
 import os
 from collections.abc import Iterator
-from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 
 from hashslot.admin import display
 from hashslot.admin.backup.download import SnapshotDownload, SnapshotPosition
 from hashslot.admin.backup.manifest import MANIFEST_NAME, BackupManifest, ShardBackup, encode_manifest
 from hashslot.admin.backup.shard_file import ShardFile
+from hashslot.admin.backup.snapshots import receive_snapshots
 from hashslot.admin.byte_progress import Advance, show_progress
 from hashslot.admin.connection import AdminConnection, AdminError
 from hashslot.admin.discarded_sets import list_sets
-from hashslot.admin.primaries import Primaries, find_unsettled_slots
+from hashslot.admin.primaries import Primaries
 from hashslot.admin.remote_cluster import RemoteCluster
 from hashslot.client.replies import parse_info_fields
-from hashslot.cluster.slots import slots_to_ranges
 from hashslot.formats.quantities import format_bytes
-from hashslot.health.checks import format_slots
-from hashslot.health.observed import ObservedCluster
 from hashslot.health.restore_marker import MARKER_KEY
 from hashslot.node.base.files import fsync_directory, open_descriptor, sync_file, write_atomically
 
 _UNFINISHED_SUFFIX = ".part"
 _PRIVATE_FILE, _PRIVATE_DIRECTORY = 0o600, 0o700
-_WATCH_INTERVAL_S = 1.0
 
 
 class _ShardJob:
@@ -42,7 +37,7 @@ class _ShardJob:
     def __init__(self, primaries: Primaries, owner: AdminConnection, path: Path) -> None:
         self.owner, self.path = owner, path
         self.unfinished_path = path.with_name(path.name + _UNFINISHED_SUFFIX)
-        self.slots = slots_to_ranges(slot for slot, each in enumerate(primaries.owners) if each is owner)
+        self.slots = primaries.list_slot_ranges(owner)
         self.download = SnapshotDownload(owner.host, primaries.connect_options)
 
     def receive(self, created: list[Path]) -> SnapshotPosition:
@@ -91,12 +86,12 @@ def create_backup(primaries: Primaries, directory: Path, *, allows_incomplete: b
     Raises: AdminError, after deleting what it has written.
     """
     primaries.require_settled()
-    owners = [owner for owner in dict.fromkeys(primaries.owners) if owner is not None]
+    owners = primaries.list_owners()
     shards = [_ShardJob(primaries, owner, directory / f"shard-{number}.rdb") for number, owner in enumerate(owners, 1)]
     _check_missing_data(primaries, allows_incomplete)
     try:
         with _fill_directory(directory) as created:
-            positions = _receive_snapshots(primaries, shards, created)
+            positions = receive_snapshots(primaries, {shard.download: partial(shard.receive, created) for shard in shards})
             with show_progress("Checking", sum(shard.download.size for shard in shards)) as advance:
                 entries = [shard.describe(position, advance) for shard, position in zip(shards, positions, strict=True)]
             for shard in shards:
@@ -173,41 +168,3 @@ def _fill_directory(directory: Path) -> Iterator[list[Path]]:
             if is_new:
                 directory.rmdir()
         raise
-
-
-def _receive_snapshots(primaries: Primaries, shards: list[_ShardJob], created: list[Path]) -> list[SnapshotPosition]:
-    """Download the RDB snapshots of all `shards` in parallel, and return the replication position of each.
-
-    Raises: AdminError if a server fails or a slot moves; OSError.
-    """
-    cluster = primaries.cluster
-    before, reported_bytes = cluster.observed if cluster else None, 0
-    with ThreadPoolExecutor(len(shards)) as pool, show_progress("Receiving", None) as advance:
-        try:
-            futures = [pool.submit(shard.receive, created) for shard in shards]
-            is_receiving = True
-            while is_receiving:
-                done, running = wait(futures, _WATCH_INTERVAL_S, FIRST_EXCEPTION)
-                for future in done:
-                    future.result()
-                is_receiving, received_bytes = bool(running), sum(shard.download.size for shard in shards)
-                advance(received_bytes - reported_bytes)
-                reported_bytes = received_bytes
-                if cluster and before and (change := _find_change(before, cluster.refresh())):
-                    raise AdminError(f"the cluster changed during the backup: {change}. Run this command again")
-        finally:
-            for shard in shards:
-                shard.download.cancelled.set()
-    for shard in shards:
-        shard.owner.execute("DBSIZE")  # A synchronous primary answers only if it is current, and its data is committed.
-    return [future.result() for future in futures]
-
-
-def _find_change(before: ObservedCluster, now: ObservedCluster) -> str:
-    """Return why a key may have changed its primary between the observations `before` and `now`, or ""."""
-    if moved := [slot for slot, (old, new) in enumerate(zip(before.owners, now.owners, strict=True)) if old != new]:
-        return f"the owner of {format_slots(moved)} is no longer the same"
-    for node, slots in before.slots.items():
-        if slots and before.members[node].entry.config_epoch != now.members[node].entry.config_epoch:
-            return f"{now.display_name(node)} has a new config epoch, as after a migration or a failover"
-    return find_unsettled_slots(now)

@@ -41,6 +41,8 @@ class DefinitionRestorer:
         self.unsupported: list[str] = []
         self.conflicts: list[str] = []
         self.libraries: dict[bytes, bytes] = {}
+        if source.selection.patterns:  # Only some keys are asked for.
+            source = RestoreSource([], source.fingerprint)
         self.search = self._read_indexes(source)
         self._read_libraries(source)
         self._existing_libraries = {server: self._list_libraries(server) for server in primaries.connections}
@@ -105,7 +107,7 @@ class DefinitionRestorer:
                     if isinstance(record, ModuleAux) and record.parts[:1] not in ([], [len(definitions.indexes)]):
                         self.unsupported.append(f"some search indexes of {file.path}, because hashslot cannot read them")
         found.sort(key=lambda each: each[0])
-        chosen = [definitions for _, definitions in (found if source.manifest is None else found[-1:])]
+        chosen = [definitions for _, definitions in (found[-1:] if source.is_whole else found)]
         return Definitions(
             {name: index for each in chosen for name, index in each.indexes.items()},
             {alias: name for each in chosen for alias, name in each.aliases.items()},

@@ -1,6 +1,6 @@
-"""Receive a snapshot from a server, as a replica does in a full sync. Performs I/O.
+"""Receive a snapshot from a server, and on request its later writes, as a replica does. Performs I/O.
 
-The tool announces `rdb-only` and never acknowledges an offset, so no write waits for it or counts it as a copy.
+The tool never acknowledges an offset above 0, so no write waits for it or counts it as a copy.
 """
 
 from __future__ import annotations
@@ -8,22 +8,27 @@ from __future__ import annotations
 import hashlib
 import threading
 from collections.abc import Iterator
-from contextlib import closing
 from itertools import chain
 from typing import IO
 
 from msgspec import Struct
 
-from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply
+from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply, NodeUnreachable
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import parse_info_fields, reply_to_text
 from hashslot.formats.host_port import HostPort
 from hashslot.health.observed import get_server_name
 
-_CAPABILITIES = ("eof", "hashslot", "restore-chunk", "setslot")
-"""With all but the first, a hashslot node sends every type, and does not hold back features for this connection."""
+_CAPABILITIES = ("eof", "psync2", "hashslot", "restore-chunk", "setslot")
+"""With all but the first two, a hashslot node sends every type, and does not hold back features for this connection."""
 _LINE_BYTES_MAX = 4096
 _EOF_PREFIX = "$EOF:"
+_TRANSIENT_REFUSALS = ("LOADING", "NOMASTERLINK", "BUSY")
+_POLL_S = 0.2
+
+
+class ReplicationRefused(AdminError):
+    """The server does not let this user replicate it."""
 
 
 class SnapshotPosition(Struct, frozen=True):
@@ -35,10 +40,14 @@ class SnapshotPosition(Struct, frozen=True):
 
 
 class SnapshotDownload:
-    """Copies a snapshot of the server at `host`. Another thread may read `size`, and set `cancelled`."""
+    """Copies a snapshot of the server at `host`. Another thread may read `size`, and set `cancelled`.
 
-    def __init__(self, host: HostPort, connect_options: ConnectOptions) -> None:
-        self.host, self._connect_options = host, connect_options
+    If it `follows`, the connection stays open for `read_stream`, and the caller must `close` it.
+    """
+
+    def __init__(self, host: HostPort, connect_options: ConnectOptions, *, follows: bool = False) -> None:
+        self.host, self._follows = host, follows
+        self._connection = AdminConnection(host, connect_options, has_answered=True)
         self.size = 0
         self.digest = hashlib.sha256()
         self.cancelled = threading.Event()
@@ -52,43 +61,80 @@ class SnapshotDownload:
         """
         # Redis and Valkey attach a request to a snapshot that they are already writing to disk for another one. That
         # snapshot lacks the latest writes, but the next one has them.
-        position = self._try_download(file) or self._try_download(file)
+        position = None
+        try:
+            position = self._try_download(file) or self._try_download(file)
+        finally:
+            if position is None or not self._follows:
+                self.close()
         if position is None:
             raise AdminError(f"{self.host} offers only snapshots that began earlier. Try again when no other one runs")
         return position
 
     def _try_download(self, file: IO[bytes]) -> SnapshotPosition | None:
         """Do the work of `run`. If the snapshot is older than the first attempt, wait for its end and return None."""
-        self._unread = b""
-        with closing(AdminConnection(self.host, self._connect_options, has_answered=True)) as connection:
-            if self._start_offset is None:
-                replication = parse_info_fields(connection.execute("INFO", "replication"))
-                self._start_offset = int(replication.get("master_repl_offset", 0))
-            fields = parse_info_fields(connection.execute("INFO", "server"))
-            name = get_server_name(fields)
-            version = fields.get(f"{name}_version", "")
-            (reply,) = connection.execute_many([("REPLCONF", "rdb-only", 1)])
+        self.close()
+        if self._start_offset is None:
+            self._start_offset = read_offset(self._connection)
+        server, stream, reply = self._request_sync("?", -1)
+        match reply:
+            case ["+FULLRESYNC", replication_id, offset] if offset.isdecimal():
+                position = SnapshotPosition(server, replication_id, int(offset))
+            case _:
+                raise AdminError(f"{self.host} did not begin a full sync")
+        if position.offset < self._start_offset:
+            for _ in self._read_payload(stream):
+                pass
+            return None
+        for data in self._read_payload(stream):
+            file.write(data)
+            self.digest.update(data)
+            self.size += len(data)
+        return position
+
+    def _request_sync(self, replication_id: str, offset: int) -> tuple[str, Iterator[bytes], list[str]]:
+        """Send PSYNC. Return the server's name and version, the bytes that follow its reply, and that reply's tokens."""
+        connection, self._unread = self._connection, b""
+        fields = parse_info_fields(connection.execute("INFO", "server"))
+        name = get_server_name(fields)
+        version = fields.get(f"{name}_version", "")
+        try:
+            (reply,) = connection.execute_many([("REPLCONF", "rdb-only", int(not self._follows))])
             if isinstance(reply, ErrorReply) and not reply.text.startswith("Unrecognized"):  # Redis before 6.2 lacks it.
                 raise reply
             # Without a version, Valkey writes an older format. Redis does not know that option.
             connection.execute_many(
                 [("REPLCONF", "version", version), *[("REPLCONF", "capa", each) for each in _CAPABILITIES]]
             )
-            stream = self._stop_when_cancelled(connection.stream("PSYNC", "?", -1))
-            match self._read_line(stream).split():
-                case ["+FULLRESYNC", replication_id, offset] if offset.isdecimal():
-                    position = SnapshotPosition(f"{name} {version}", replication_id, int(offset))
-                case _:
-                    raise AdminError(f"{self.host} did not begin a full sync")
-            if position.offset < self._start_offset:
-                for _ in self._read_payload(stream):
-                    pass
-                return None
-            for data in self._read_payload(stream):
-                file.write(data)
-                self.digest.update(data)
-                self.size += len(data)
-        return position
+            stream = self._stop_when_cancelled(connection.stream("PSYNC", replication_id, offset))
+            return f"{name} {version}", stream, self._read_line(stream).split()
+        except ErrorReply as error:
+            if error.text.startswith(_TRANSIENT_REFUSALS):
+                raise
+            raise ReplicationRefused(str(error)) from None
+
+    def read_stream(self, position: SnapshotPosition) -> Iterator[bytes]:
+        """Yield the replication stream after the snapshot at `position`, or b"" while it is idle, until `cancelled` is set.
+
+        Raises: AdminError if the connection fails, and the server cannot continue on a new one.
+        """
+        replication_id, offset = position.replication_id, position.offset
+        while not self.cancelled.is_set():
+            try:
+                data, self._unread = self._unread or self._connection.poll_stream([("REPLCONF", "ACK", 0)], _POLL_S), b""
+            except NodeUnreachable:
+                self.close()
+                reply = self._request_sync(replication_id, offset + 1)[2]
+                if reply[:1] != ["+CONTINUE"]:
+                    raise AdminError(f"{self.host} cannot continue its stream after a lost connection") from None
+                replication_id = reply[1] if reply[1:] else replication_id
+                continue
+            offset += len(data)
+            yield data
+
+    def close(self) -> None:
+        """Close the connection."""
+        self._connection.close()
 
     def _stop_when_cancelled(self, stream: Iterator[bytes]) -> Iterator[bytes]:
         """Yield from `stream`. Raises: AdminError once `cancelled` is set."""
@@ -111,7 +157,7 @@ class SnapshotDownload:
     def _read_payload(self, stream: Iterator[bytes]) -> Iterator[bytes]:
         """Yield the RDB data, which either follows its length or lies between two copies of a random mark."""
         header = self._read_line(stream)
-        stream = chain([self._unread], stream)
+        stream, self._unread = chain([self._unread], stream), b""
         if header.startswith(_EOF_PREFIX):
             mark, held = header.removeprefix(_EOF_PREFIX).encode(), b""
             while held != mark:
@@ -121,8 +167,14 @@ class SnapshotDownload:
         elif header.startswith("$") and header[1:].isdecimal():
             missing = int(header[1:])
             while missing:
-                data = next(stream)[:missing]
-                missing -= len(data)
-                yield data
+                data = next(stream)
+                self._unread = data[missing:]
+                yield data[:missing]
+                missing -= min(missing, len(data))
         else:
             raise AdminError(f"{self.host} did not send a snapshot")
+
+
+def read_offset(server: AdminConnection) -> int:
+    """Return the replication offset of `server`. Raises: AdminError."""
+    return int(parse_info_fields(server.execute("INFO", "replication")).get("master_repl_offset", 0))

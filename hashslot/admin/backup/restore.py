@@ -7,23 +7,24 @@ after any interruption, although the target is no longer empty, and lets `hashsl
 
 from __future__ import annotations
 
+import os
 from collections import Counter
 from typing import Literal, cast
 
 from hashslot.admin import display
 from hashslot.admin.backup.definitions import DefinitionRestorer
+from hashslot.admin.backup.selection import KeySelection, NameSurvey, format_name
 from hashslot.admin.backup.source import AOF_ADVICE, RestoreSource
-from hashslot.admin.byte_progress import show_progress
-from hashslot.admin.connection import AdminConnection, AdminError
+from hashslot.admin.byte_progress import ignore_progress, show_progress
+from hashslot.admin.connection import AdminError
 from hashslot.admin.databases import list_used_databases
 from hashslot.admin.primaries import Primaries
-from hashslot.admin.restoring.copies import wait_for_copies
+from hashslot.admin.restoring.copies import read_run_ids, require_same_primaries, wait_for_copies
 from hashslot.admin.restoring.inspector import KeyInspector, KeySurvey
 from hashslot.admin.restoring.payloads import UnsupportedKeyError, decode_value, read_module_name
 from hashslot.admin.restoring.room import find_shortages, require_room_for_large_values
 from hashslot.admin.restoring.tally import KeyExamples, RestoreTally
 from hashslot.admin.restoring.writer import KeyWriter
-from hashslot.client.replies import parse_info_fields
 from hashslot.cluster.slots import key_slot
 from hashslot.health.restore_marker import MARKER_KEY
 from hashslot.node.persistence.encodings.modules import TAG_MODULE_2
@@ -45,8 +46,9 @@ class BackupRestorer:
         self._existing, self._skips_unsupported = existing, skips_unsupported
         primaries.require_settled()
         self._inspector, self._survey = KeyInspector(primaries), KeySurvey()
-        self._is_resuming = primaries.execute_for_key(MARKER_KEY, "GET", MARKER_KEY) == source.fingerprint.encode()
-        self._expects_empty_target = existing == "refuse" and not self._is_resuming
+        self._marker = os.fsencode(source.fingerprint)
+        self.is_resuming = primaries.execute_for_key(MARKER_KEY, "GET", MARKER_KEY) == self._marker
+        self._expects_empty_target = existing == "refuse" and not self.is_resuming
 
     def check(self, *, allows_incomplete: bool = False) -> DefinitionRestorer:
         """Check, without writing, that the target can take the whole source, and print the plan.
@@ -58,20 +60,31 @@ class BackupRestorer:
         existing_keys = _count_keys(self._primaries).total()
         if existing_keys and self._expects_empty_target:
             raise AdminError(f"the target is not empty: it has {existing_keys:,} keys. {_EXISTING_ADVICE}")
-        may_break_rules = self._primaries.cluster is not None and not (source.manifest and source.manifest.cluster)
+        is_from_cluster = source.manifest is not None and source.manifest.cluster
+        may_break_rules = source.selection.renames or (self._primaries.cluster is not None and not is_from_cluster)
+        names = NameSurvey(source.selection)
         with show_progress("Checking", source.size) as advance:
-            for records in source.read_batches(advance):
+            for records in names.watch(source.read_all(advance)):
                 self._inspector.add_to_survey(records, survey)
                 if may_break_rules:
-                    _find_cross_slot_rules(records, broken_rules)
+                    self._find_broken_rules(records, broken_rules)
+        names.require_unique_names(lambda: source.read_all(ignore_progress))
         definitions = DefinitionRestorer(source, self._primaries)
         self._print_plan(definitions, existing_keys)
+        _print_selection(source.selection, names, has_indexes=bool(definitions.search.indexes))
         gaps = self._list_gaps(broken_rules)
         self._print_warnings(gaps)
         if definitions.conflicts and self._expects_empty_target:
             raise AdminError(f"the target is not empty: it has {definitions.conflicts[0]}. {_EXISTING_ADVICE}")
         if (survey.refused.count or definitions.unsupported) and not self._skips_unsupported:
-            raise AdminError("the target cannot take everything; see above. Pass --skip-unsupported to restore the rest")
+            advice = "Move a database with --db. " if "has no database" in "".join(survey.refused.examples) else ""
+            raise AdminError(
+                f"the target cannot take everything; see above. {advice}Pass --skip-unsupported to restore the rest"
+            )
+        if source.selection.patterns and not names.selected:
+            raise AdminError(
+                "no key matches --match. Write the pattern as for KEYS, in quotes, with the names in the source"
+            )
         if gaps and not allows_incomplete:
             raise AdminError("the restored data would be incomplete; see above. Pass --allow-incomplete to accept that")
         if shortages := find_shortages(survey.needed_bytes, may_overlap=existing_keys > 0):
@@ -81,21 +94,39 @@ class BackupRestorer:
             display.print_line(f"Warning: {shortage}. Unless it has those keys already, the restore will stop early.")
         return definitions
 
+    def _find_broken_rules(self, records: KeyBatch, found: KeyExamples) -> None:
+        """Add to `found` each time series among `records` with a compaction rule for a renamed key, or another slot."""
+        for record in records:
+            if isinstance(record, RawKeyTable):  # It has no values of modules.
+                continue
+            encoded = cast("RawValue", record.value).encoded
+            if encoded[0] != TAG_MODULE_2 or read_module_name(encoded) != "TSDB-TYPE":
+                continue
+            try:
+                series = decode_value(encoded)
+            except UnsupportedKeyError:  # A newer format, which only the target may know.
+                continue
+            assert isinstance(series, TimeSeries)
+            for destination in (rule.destination for rule in series.rules):
+                is_apart = self._primaries.cluster is not None and key_slot(destination) != key_slot(record.key)
+                if is_apart or self._source.selection.rename(0, destination)[1] != destination:
+                    found.add(record.key)
+                    break
+
     def _print_plan(self, definitions: DefinitionRestorer, existing_keys: int) -> None:
         """Print the restore plan: the backup's contents, the target nodes, and what cannot be restored."""
         source, survey = self._source, self._survey
-        times = [shard.snapshot_time for shard in source.manifest.shards] if source.manifest else []
         contents = {"function libraries": len(definitions.libraries), "search indexes": len(definitions.search.indexes)}
         display.print_line(
             f"Source: {source.key_count:,} keys"
-            + (f" as of {min(times)}" if times else "")
+            + (f" as of {source.time}" if source.time else "")
             + (f", of which {survey.expired:,} have expired" if survey.expired else "")
             + "".join(f"; {kind}: {count:,}" for kind, count in contents.items() if count)
         )
-        owners = ", ".join(str(owner.host) for owner in dict.fromkeys(self._primaries.owners) if owner)
+        owners = ", ".join(str(owner.host) for owner in self._primaries.list_owners())
         display.print_line(f"Target: {existing_keys:,} keys on {owners}")
-        if self._is_resuming:
-            display.print_line("This continues an unfinished restore of the same files.")
+        if self.is_resuming:
+            display.print_line("This continues an unfinished restore.")
         for conflict in definitions.conflicts if self._existing != "refuse" else ():
             display.print_line(f"The target has {conflict}, which {'is replaced' if self._replaces else 'stays'}.")
         for text in (*definitions.unsupported, *survey.refused.describe()):
@@ -105,9 +136,12 @@ class BackupRestorer:
         """Return what the restored data would lack, although every key can be restored."""
         gaps = []
         if broken_rules.count:
-            gaps.append(f"compaction rules do not work across slots, which affects {broken_rules.format_names()}")
+            gaps.append(
+                "compaction rules do not work across slots or with a renamed series, "
+                f"which affects {broken_rules.format_names()}"
+            )
         for file in self._source.files:
-            if self._source.manifest is None and file.is_aof_base:
+            if not self._source.is_whole and file.is_aof_base:
                 gaps.append(f"{file.path} is the base file of an AOF, and lacks any later writes. {AOF_ADVICE}")
         return gaps
 
@@ -115,9 +149,9 @@ class BackupRestorer:
         """Print the `gaps`, and what else may be wrong with the restored data."""
         warnings = list(gaps)
         for file in self._source.files:
-            if self._source.manifest is None and not file.has_checksum:
+            if not self._source.is_whole and not file.has_checksum:
                 warnings.append(f"{file.path} has no checksum, so damage to its values cannot be detected")
-            if file.foreign_keys:
+            if file.foreign_keys and (self._source.manifest or not self._source.is_whole):
                 warnings.append(
                     f"{file.foreign_keys:,} keys of {file.path} are left out, because its server did not serve them"
                 )
@@ -131,15 +165,26 @@ class BackupRestorer:
 
     def run(self, definitions: DefinitionRestorer) -> None:
         """Restore the functions and indexes in `definitions` and all keys, verify the key counts, and print the result."""
-        primaries, writer = self._primaries, KeyWriter(self._inspector, replaces=self._replaces)
-        run_ids = {owner: _read_run_id(owner) for owner in dict.fromkeys(primaries.owners) if owner is not None}
-        primaries.execute_for_key(MARKER_KEY, "SET", MARKER_KEY, self._source.fingerprint)
-        for text in definitions.install_libraries(replaces=self._replaces):
+        primaries, run_ids = self._primaries, read_run_ids(self._primaries)
+        tally = self.write(definitions, replaces_definitions=self._replaces)
+        found, expected = self._compare_counts(tally)
+        require_same_primaries(primaries, run_ids)
+        wait_for_copies(primaries, self._survey.needed_bytes)
+        primaries.execute_for_key(MARKER_KEY, "DEL", MARKER_KEY)
+        is_partial = tally.refused.count or definitions.unsupported
+        outcome = "Everything that was not left out is restored" if is_partial else "The restore is complete"
+        display.print_line(f"{outcome}: the target has {found:,} keys, and should have at least {expected:,}.")
+
+    def write(self, definitions: DefinitionRestorer, *, replaces_definitions: bool) -> RestoreTally:
+        """Mark the target as unfinished, write the `definitions` and all keys, and print and return their counts."""
+        writer = KeyWriter(self._inspector, replaces=self._replaces)
+        self._primaries.execute_for_key(MARKER_KEY, "SET", MARKER_KEY, self._marker)
+        for text in definitions.install_libraries(replaces=replaces_definitions):
             if not self._skips_unsupported:
                 raise AdminError(f"the target has refused {text}. Pass --skip-unsupported to accept that")
             display.print_line(f"Cannot restore {text}.")
         # Before the keys, so that each one is indexed.
-        definitions.install_indexes(replaces=self._replaces, is_resuming=self._is_resuming)
+        definitions.install_indexes(replaces=replaces_definitions, is_resuming=self.is_resuming)
         with show_progress("Restoring", self._source.size) as advance:
             writer.write_all(self._source.read_batches(advance))
         tally = writer.tally
@@ -155,13 +200,7 @@ class BackupRestorer:
                 f"some keys are in several files, or a client has written them: {tally.existing.format_names()}. "
                 f"{_DUPLICATES_ADVICE}"
             )
-        found, expected = self._compare_counts(tally)
-        _require_same_primaries(primaries, run_ids)
-        wait_for_copies(primaries, self._survey.needed_bytes)
-        primaries.execute_for_key(MARKER_KEY, "DEL", MARKER_KEY)
-        is_partial = tally.refused.count or definitions.unsupported
-        outcome = "Everything that was not left out is restored" if is_partial else "The restore is complete"
-        display.print_line(f"{outcome}: the target has {found:,} keys, and should have at least {expected:,}.")
+        return tally
 
     def _compare_counts(self, tally: RestoreTally) -> tuple[int, int]:
         """Count the target's keys after a restore. Return that number, and the minimum expected according to `tally`.
@@ -189,22 +228,6 @@ class BackupRestorer:
         return found.total(), expected.total()
 
 
-def _read_run_id(server: AdminConnection) -> str:
-    """Return the ID that `server` has chosen at its start. Raises: AdminError."""
-    return parse_info_fields(server.execute("INFO", "server")).get("run_id", "")
-
-
-def _require_same_primaries(primaries: Primaries, run_ids: dict[AdminConnection, str]) -> None:
-    """Raise AdminError unless each server in `run_ids` is still one of `primaries`, with the same run ID.
-
-    The counts do not show a lost write if it has replaced a value, or if the target has other keys.
-    """
-    hosts = {server.host for server in primaries.connections}
-    for server, run_id in run_ids.items():
-        if server.host not in hosts or _read_run_id(server) != run_id:
-            raise AdminError(f"{server.host} has restarted or is no longer a primary, so restored keys may have been lost")
-
-
 def _count_keys(primaries: Primaries) -> Counter[int]:
     """Return the number of keys that all `primaries` have in each database. Raises: AdminError."""
     counts: Counter[int] = Counter()
@@ -214,18 +237,14 @@ def _count_keys(primaries: Primaries) -> Counter[int]:
     return counts
 
 
-def _find_cross_slot_rules(records: KeyBatch, found: KeyExamples) -> None:
-    """Add to `found` each time series among `records` that has a compaction rule for a key in another slot."""
-    for record in records:
-        if isinstance(record, RawKeyTable):  # It has no values of modules.
-            continue
-        encoded = cast("RawValue", record.value).encoded
-        if encoded[0] != TAG_MODULE_2 or read_module_name(encoded) != "TSDB-TYPE":
-            continue
-        try:
-            series = decode_value(encoded)
-        except UnsupportedKeyError:  # A newer format, which only the target may know.
-            continue
-        assert isinstance(series, TimeSeries)
-        if any(key_slot(rule.destination) != key_slot(record.key) for rule in series.rules):
-            found.add(record.key)
+def _print_selection(selection: KeySelection, names: NameSurvey, *, has_indexes: bool) -> None:
+    """Print how many keys `selection` takes, some of their `names` before and after, and what may be a mistake."""
+    if selection.patterns:
+        display.print_line(f"{names.selected:,} keys match. Function libraries and search indexes are left as they are.")
+    for name in names.samples:
+        display.print_line(f"  {format_name(name)} -> {format_name(selection.rename(*name))}")
+    for rule in selection.list_all_rules():
+        if rule not in names.used_rules:
+            display.print_line(f"Warning: {rule} applies to no key.")
+    if selection.renames and has_indexes:
+        display.print_line("Warning: search indexes keep their PREFIX. Check that the new names still have it.")

@@ -1,102 +1,172 @@
-"""The input of a restore: the directory of a backup, or plain RDB files. Performs I/O: reads files."""
+"""The input of a restore: a backup, plain RDB files, or AOFs. Performs I/O: reads files."""
 
 from __future__ import annotations
 
 import hashlib
+import math
+import tempfile
 from collections.abc import Iterator, Sequence
+from contextlib import ExitStack
 from pathlib import Path
 
 from hashslot.admin.backup.manifest import MANIFEST_NAME, BackupManifest, decode_manifest
+from hashslot.admin.backup.past import ClusterPast, ShardPast, find_aof_directories, format_time, has_roles
+from hashslot.admin.backup.replay import replay_aof
+from hashslot.admin.backup.selection import KeyName, KeySelection, iter_names
 from hashslot.admin.backup.shard_file import ALL_SLOTS, ShardFile, compute_sha256
 from hashslot.admin.byte_progress import Advance, show_progress
 from hashslot.admin.connection import AdminError
-from hashslot.formats.aof_files import list_later_aof_files
-from hashslot.node.persistence.raw_values import KeyBatch
+from hashslot.cluster import slotmap
+from hashslot.cluster.slots import key_slot, slots_to_ranges
+from hashslot.formats.aof_files import list_aof_files, list_later_aof_files
+from hashslot.node.aof.file_format import CorruptAofError
+from hashslot.node.persistence.raw_values import KeyBatch, list_batch_records
 
-AOF_ADVICE = (
-    "To load a whole AOF, start `hashslot node --appendonly yes --dir DIR` with a copy of it in DIR/appendonlydir, "
-    "and back up that node"
-)
+AOF_ADVICE = "To load a whole AOF, give its directory"
 
 
 class RestoreSource:
-    """The files at `paths`, whose sizes and checksums have been compared with their manifest, if they have one.
+    """The RDB `files` to restore.
 
     Attributes:
+        fingerprint: Identifies the data, so that a repeated restore can continue.
+        time: When all data is from, or "" if that is unknown.
+        is_whole: Whether the files are known to be those of one server or cluster, and to have all its slots.
+        manifest: That of a backup.
+        shared_slots: The slots in which a key may be in several of those files. The first copy counts.
+        selection: The keys that `read_batches` yields.
         size: The bytes of all files.
-        fingerprint: Identifies the contents of the files.
     """
 
-    def __init__(self, paths: Sequence[Path]) -> None:
-        """Check the files to restore from. `paths` names one backup directory, or any number of RDB files.
-
-        Raises: AdminError if a file is missing or unreadable, or differs from the backup's manifest.
-        """
-        try:
-            self.manifest = _read_manifest(paths[0]) if len(paths) == 1 and paths[0].is_dir() else None
-            if self.manifest is None:
-                self.files = [ShardFile(path, ALL_SLOTS) for path in paths]
-            else:
-                self.files = [ShardFile(paths[0] / shard.file, shard.slots) for shard in self.manifest.shards]
-            for file in self.files:
-                if not file.path.is_file():
-                    state = "is not a regular file" if file.path.exists() else "is missing"
-                    raise AdminError(f"{file.path} {state}. Give one complete backup, or any number of RDB files")
-                if later := list_later_aof_files(file.path):
-                    raise AdminError(
-                        f"{file.path} is only the start of an AOF, whose later writes are in {later[0].name}. {AOF_ADVICE}"
-                    )
-            self.size = sum(file.path.stat().st_size for file in self.files)
-            with show_progress("Computing checksums", self.size) as advance:
-                digests = [compute_sha256(file.path, advance) for file in self.files]
-            self._compare_checksums(digests)
-        except OSError as error:
-            raise AdminError(f"{error.filename or paths[0]} cannot be read: {error.strerror or error}") from None
-        self.fingerprint = hashlib.sha256(" ".join(digests).encode()).hexdigest()
+    def __init__(self, files: Sequence[ShardFile], fingerprint: str, time: str = "", *, is_whole: bool = False) -> None:
+        self.files, self.fingerprint, self.time, self.is_whole = files, fingerprint, time, is_whole
+        self.manifest: BackupManifest | None = None
+        self.shared_slots: set[int] = set()
+        self.selection = KeySelection()
+        self.size = sum(file.path.stat().st_size for file in files)
 
     @property
     def has_unique_keys(self) -> bool:
-        """Whether each key is certain to be in only one file, as in a backup with a manifest or a single RDB file."""
-        return self.manifest is not None or len(self.files) == 1
+        """Whether each key is certain to be read only once."""
+        return self.is_whole or len(self.files) == 1
 
     @property
     def key_count(self) -> int:
-        """The number of keys, once `read_batches` has ended."""
+        """The number of keys in the files, once they have been read."""
         return sum(file.key_counts.total() for file in self.files)
 
-    def _compare_checksums(self, digests: list[str]) -> None:
-        """Raise AdminError unless the files, whose checksums are `digests`, are those that the manifest describes."""
-        if self.manifest is None:
-            return
-        names = {shard.sha256: shard.file for shard in self.manifest.shards}
-        for file, shard, digest in zip(self.files, self.manifest.shards, digests, strict=True):
-            if digest == shard.sha256:
-                continue
-            if digest in names:
-                raise AdminError(f"{file.path} has the contents of {names[digest]}: give the files their original names")
-            size = file.path.stat().st_size
-            fault = "has the wrong checksum" if size == shard.size else f"has {size:,} bytes instead of {shard.size:,}"
-            raise AdminError(f"{file.path} {fault}: it is damaged, or from another backup. Use another copy")
-
     def read_batches(self, advance: Advance) -> Iterator[KeyBatch]:
+        """Yield the selected keys of `read_all`, with their new names."""
+        return self.selection.apply(self.read_all(advance))
+
+    def read_all(self, advance: Advance) -> Iterator[KeyBatch]:
         """Yield the keys of all source files in batches, reporting progress to `advance`.
 
         Raises: AdminError if a file is invalid, or its key counts differ from those in the backup's manifest.
         """
+        seen: set[KeyName] = set()
         for index, file in enumerate(self.files):
-            yield from file.read_batches(advance)
+            for batch in file.read_batches(advance):
+                yield self._drop_later_copies(batch, seen) if self.shared_slots else batch
             if self.manifest is not None and dict(file.key_counts) != self.manifest.shards[index].keys:
                 raise AdminError(f"{file.path} does not have the keys that {MANIFEST_NAME} counts. Use another copy")
+
+    def _drop_later_copies(self, batch: KeyBatch, seen: set[KeyName]) -> KeyBatch:
+        """Return `batch` without the keys in `seen`, and add its keys of `shared_slots` to those."""
+        unseen: KeyBatch = [record for record in list_batch_records(batch) if (record.db, record.key) not in seen]
+        seen.update(name for name in iter_names(unseen) if key_slot(name[1]) in self.shared_slots)
+        return unseen
+
+
+def open_files(paths: Sequence[Path], until_s: int | None, scratch: Path) -> RestoreSource:
+    """Check the backup or the RDB files at `paths`, or replay the AOFs there up to the second `until_s`.
+
+    `scratch` is a directory for temporary files.
+
+    Raises: AdminError if a file is missing, unreadable or damaged, or the files do not have that second.
+    """
+    try:
+        is_backup = len(paths) == 1 and (paths[0] / MANIFEST_NAME).exists()
+        if not is_backup and all(find_aof_directories([path]) for path in paths):
+            return _replay_aofs(find_aof_directories(paths), until_s, scratch)
+        if until_s is not None:
+            raise AdminError("--until needs the directory of a cluster that keeps its data, or those of its nodes' AOFs")
+        return open_rdb_files(paths)
+    except OSError as error:
+        raise AdminError(f"{error.filename or paths[0]} cannot be read: {error.strerror or error}") from None
+
+
+def open_rdb_files(paths: Sequence[Path]) -> RestoreSource:
+    """Check one backup directory, or any number of RDB files. Raises: AdminError; OSError."""
+    manifest = _read_manifest(paths[0]) if len(paths) == 1 and paths[0].is_dir() else None
+    if manifest is None:
+        files = [ShardFile(path, ALL_SLOTS) for path in paths]
+    else:
+        files = [ShardFile(paths[0] / shard.file, shard.slots) for shard in manifest.shards]
+    for file in files:
+        if not file.path.is_file():
+            state = "is not a regular file" if file.path.exists() else "is missing"
+            raise AdminError(f"{file.path} {state}. Give one complete backup, or any number of RDB files")
+        if later := list_later_aof_files(file.path):
+            raise AdminError(
+                f"{file.path} is only the start of an AOF, whose later writes are in {later[0].name}. {AOF_ADVICE}"
+            )
+    with show_progress("Computing checksums", sum(file.path.stat().st_size for file in files)) as advance:
+        digests = [compute_sha256(file.path, advance) for file in files]
+    fingerprint = hashlib.sha256(" ".join(digests).encode()).hexdigest()
+    if manifest is None:
+        return RestoreSource(files, fingerprint)
+    _compare_checksums(manifest, files, digests)
+    source = RestoreSource(files, fingerprint, min(shard.snapshot_time for shard in manifest.shards), is_whole=True)
+    source.manifest = manifest
+    return source
+
+
+def _compare_checksums(manifest: BackupManifest, files: Sequence[ShardFile], digests: list[str]) -> None:
+    """Raise AdminError unless the `files`, whose checksums are `digests`, are those that `manifest` describes."""
+    names = {shard.sha256: shard.file for shard in manifest.shards}
+    for file, shard, digest in zip(files, manifest.shards, digests, strict=True):
+        if digest == shard.sha256:
+            continue
+        if digest in names:
+            raise AdminError(f"{file.path} has the contents of {names[digest]}: give the files their original names")
+        size = file.path.stat().st_size
+        fault = "has the wrong checksum" if size == shard.size else f"has {size:,} bytes instead of {shard.size:,}"
+        raise AdminError(f"{file.path} {fault}: it is damaged, or from another backup. Use another copy")
+
+
+def _replay_aofs(directories: Sequence[Path], until_s: int | None, scratch: Path) -> RestoreSource:
+    """Return the data that the AOF `directories` had before the second `until_s`, or have now.
+
+    Raises: AdminError; OSError.
+    """
+    end_s = math.inf if until_s is None else until_s
+    if len(directories) == 1 and until_s is None and not has_roles(directories[0]):
+        try:
+            shards = [ShardPast(tuple(list_aof_files(directories[0])), slotmap.ALL_SLOTS)]
+        except CorruptAofError as error:
+            raise AdminError(f"the AOF in {directories[0]} cannot be read: {error}") from None
+    else:
+        shards = ClusterPast(directories).list_shards(end_s)
+    with ExitStack() as stack:
+        # A running node may delete its files meanwhile.
+        opened = {shard.files: [stack.enter_context(path.open("rb")) for path in shard.files] for shard in shards}
+        paths = {files: replay_aof(aof, end_s, Path(tempfile.mkdtemp(dir=scratch))) for files, aof in opened.items()}
+    files, seen_slots, shared_slots = [], 0, 0
+    for shard in shards:
+        files.append(ShardFile(paths[shard.files], slots_to_ranges(slotmap.bits_to_slots(shard.slots))))
+        shared_slots |= seen_slots & shard.slots
+        seen_slots |= shard.slots
+    fingerprint = hashlib.sha256(repr((directories, until_s)).encode()).hexdigest()
+    source = RestoreSource(files, fingerprint, "" if until_s is None else format_time(until_s), is_whole=True)
+    source.shared_slots = set(slotmap.bits_to_slots(shared_slots))
+    return source
 
 
 def _read_manifest(directory: Path) -> BackupManifest:
     """Return the manifest in `directory`. Raises: AdminError if it is missing or invalid; OSError."""
     path = directory / MANIFEST_NAME
     if not path.exists():
-        if any(directory.glob("*.manifest")):
-            raise AdminError(f"{directory} holds an AOF, not a backup. {AOF_ADVICE}")
-        if any(directory.glob("*/*.manifest")):
-            raise AdminError(f"{directory} is not a backup, and its AOF may be newer than any RDB file in it. {AOF_ADVICE}")
         raise AdminError(
             f"{directory} is not a complete backup: it has no {MANIFEST_NAME}. To load RDB files, name each one"
         )

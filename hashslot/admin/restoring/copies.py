@@ -24,7 +24,7 @@ def wait_for_copies(primaries: Primaries, receivers: Collection[AdminConnection]
     Raises: AdminError if that takes longer than the connection's timeout, or a server fails.
     """
     timeout_s = primaries.connect_options.timeout_s
-    owners = [owner for owner in dict.fromkeys(primaries.owners) if owner is not None]
+    owners = primaries.list_owners()
     # If a receiver has lost its slots meanwhile, any primary may have its keys.
     for owner in receivers if set(receivers) <= set(owners) else owners:
         # WAIT and WAITAOF cover the stream up to this connection's last write, and a resumed restore may have made none.
@@ -77,3 +77,24 @@ def _wait_for_count(owner: AdminConnection, request: tuple[CommandArg, ...], cou
         if (reply[0] if isinstance(reply, list) else reply) >= count:
             return True
     return False
+
+
+def read_run_ids(primaries: Primaries) -> dict[AdminConnection, str]:
+    """Return the ID that each owner of slots has chosen at its start. Raises: AdminError."""
+    return {owner: _read_run_id(owner) for owner in primaries.list_owners()}
+
+
+def require_same_primaries(primaries: Primaries, run_ids: dict[AdminConnection, str]) -> None:
+    """Raise AdminError unless each server in `run_ids` is still one of `primaries`, with the same run ID.
+
+    The counts do not show a lost write if it has replaced a value, or if the target has other keys.
+    """
+    hosts = {server.host for server in primaries.connections}
+    for server, run_id in run_ids.items():
+        if server.host not in hosts or _read_run_id(server) != run_id:
+            raise AdminError(f"{server.host} has restarted or is no longer a primary, so restored keys may have been lost")
+
+
+def _read_run_id(server: AdminConnection) -> str:
+    """Return the ID that `server` has chosen at its start. Raises: AdminError."""
+    return parse_info_fields(server.execute("INFO", "server")).get("run_id", "")

@@ -29,10 +29,14 @@ _MAX_THREADS = 16
 
 
 class KeyWriter:
-    """Restores keys to the primaries of `inspector`. An existing key stays unless `replaces` is set."""
+    """Restores keys to the primaries of `inspector`. An existing key stays unless `replaces` is set.
 
-    def __init__(self, inspector: KeyInspector, *, replaces: bool = False) -> None:
+    With `expects_existing`, a key is sent with REPLACE at once, and counts as existing.
+    """
+
+    def __init__(self, inspector: KeyInspector, *, replaces: bool = False, expects_existing: bool = False) -> None:
         self._inspector, self._primaries, self._replaces = inspector, inspector.primaries, replaces
+        self._expects_existing = expects_existing
         self._guard = EvictionGuard()
         self._large_key: LargeKey | None = None
         start_ms = inspector.earliest_now_ms
@@ -50,6 +54,7 @@ class KeyWriter:
                     self.tally.expired += prepared.expired
                     whole = self._write_tables(prepared.tables, pool)
                     for pending in prepared.keys:
+                        pending.replaces = self._expects_existing
                         if pending.value.is_first and pending.value.is_last:
                             whole.append(pending)
                         else:

@@ -15,6 +15,7 @@ from unittest.mock import patch
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.ids import BUS_PORT_OFFSET
+from hashslot.node.keyspace.database import Database
 from hashslot.node.migration.jobs import SlotMigrations
 from hashslot.node.net.cluster_bus import bus
 from hashslot.node.runtime import process
@@ -158,6 +159,10 @@ class SimulatedPlatform(logging.Handler):
         """Return the elements of a list in the memory of the host's latest process."""
         keys = self._nodes[host][1].node.databases[0].slots[key_slot(key)]
         return list(keys[key]) if keys and key in keys else []
+
+    def get_database(self, host: Host) -> Database:
+        """Return database 0 of the host's latest process."""
+        return self._nodes[host][1].node.databases[0]
 
     def get_cluster_view(self, host: Host) -> ClusterMachine:
         """Return the cluster state of the host's latest process."""

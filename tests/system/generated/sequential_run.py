@@ -11,6 +11,7 @@ from tests.system.generated import clients, keyspace_events, module_defaults, se
 from tests.system.generated.clients import Client
 from tests.system.generated.connection import PATIENCE_S
 from tests.system.generated.operations import Operations
+from tests.system.generated.past_moments import PastMoments
 from tests.system.generated.plan import Plan
 from tests.system.generated.world import World
 
@@ -40,13 +41,18 @@ class SequentialRun:
         by_name = {**vars(clients), **vars(keyspace_events), **vars(module_defaults), **vars(searches), **vars(subscribers)}
         working = [actors.spawn(by_name[step.name], each) for step, each in zip(plan.clients, self._clients, strict=True)]
         actors.sleep(1.5)
+        past = PastMoments(world, Random(plan.seed))
+        has_past = world.features.appendfsync and not world.features.processes
         for step in plan.operations:
             operations.random = Random(step.seed)
             world.note(step.name)
+            # Until its failover, the past has the unanswered FLUSHALL of `lose_flush`, which the oracle never gets.
+            world.on_new_second = past.on_new_second if has_past and step.name != "lose_flush" else None
             world.counts[step.name] += getattr(operations, step.name)()
             operations.wait_until_healthy()
             actors.sleep(operations.random.choice((0.0, 0.3, 1.0)))
         world.note("final checks")
+        world.on_new_second = None
         operations.start_stopped_nodes()
         world.is_ending = True
         actors.join(working, PATIENCE_S)
@@ -57,6 +63,7 @@ class SequentialRun:
             self._check_bus_logins()
         self._check_data()
         self._check_memory(initial_memory)
+        past.check()
 
     def _check_bus_logins(self) -> None:
         """Require that no node admits a bus link without a login."""

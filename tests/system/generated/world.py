@@ -10,7 +10,7 @@ import math
 import signal
 import ssl
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from random import Random
@@ -66,6 +66,8 @@ class World:
         self.admin_timeout_s: float | None = None
         """When the operator gives up on a reply, or None if a missing one is a finding."""
         self.wall_ms = START_MS
+        self.on_new_second: Callable[[int], None] | None = None
+        """Called with a whole second just before the wall clock reaches it, while no request is under way."""
         self._node_timeout_ms = features.node_timeout_ms or (5000 if features.processes else 2000)
         self.node_timeout_s = max(self._node_timeout_ms, MIN_NODE_TIMEOUT_MS) / 1000
         """The longest timeout that a node can have."""
@@ -272,6 +274,8 @@ class World:
         lag_ms = self._get_clock_lag_ms()
         if not (self._clock_holders or self._is_clock_moving) and lag_ms >= self.platform.clock_step_ms:
             self._is_clock_moving = True
+            if self.on_new_second is not None and self.wall_ms % 1000 + lag_ms >= 1000:
+                self.on_new_second(self.wall_ms // 1000 + 1)
             self.wall_ms += lag_ms
             self.platform.set_wall_clock(self.wall_ms, self._run_on_all_nodes)
             self._is_clock_moving = False

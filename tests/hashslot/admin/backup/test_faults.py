@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from hashslot.admin.backup import create
+from hashslot.admin.backup import create, snapshots
 from hashslot.admin.backup.download import SnapshotDownload
 from hashslot.admin.backup.restore import BackupRestorer
 from hashslot.admin.restoring.large_keys import LargeKey
@@ -72,16 +72,16 @@ def test_backup_leaves_nothing_after_a_fault(tmp_path, cluster, monkeypatch):
     for step in ("sync_file", "write_atomically"):
         inject(monkeypatch, create, step, raising(OSError(errno.ENOSPC, "No space left on device")))
         check_failure("No space left on device")
-    inject(monkeypatch, create, "wait", raising(KeyboardInterrupt()))
+    inject(monkeypatch, snapshots, "wait", raising(KeyboardInterrupt()))
     check_failure("interrupted", 130)
     first.execute("CLUSTER", "SETSLOT", 7, "MIGRATING", nodes.ids[1])
     check_failure("has slot 7 open")
     first.execute("CLUSTER", "SETSLOT", 7, "STABLE")
-    inject(monkeypatch, create, "_receive_snapshots", lambda: move_slot(1, 0))
+    inject(monkeypatch, create, "receive_snapshots", lambda: move_slot(1, 0))
     check_failure("has a new config epoch")
-    inject(monkeypatch, create, "_receive_snapshots", lambda: move_slot(1))
+    inject(monkeypatch, create, "receive_snapshots", lambda: move_slot(1))
     check_failure("the owner of slot 7 is no longer the same")
-    inject(monkeypatch, create, "_receive_snapshots", lambda: run("failover", first.address, nodes.ids[4], "--yes"))
+    inject(monkeypatch, create, "receive_snapshots", lambda: run("failover", first.address, nodes.ids[4], "--yes"))
     check_failure("")
     inject(monkeypatch, SnapshotDownload, "_read_payload", lambda: nodes.kill(2))
     check_failure(nodes.servers[2].address)

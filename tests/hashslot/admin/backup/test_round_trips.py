@@ -110,7 +110,7 @@ def test_plain_files_of_standalone_servers_go_into_a_cluster(tmp_path, single, c
     packed.write_bytes(gzip.compress((first.directory / "dump.rdb").read_bytes()))
     restore = ("restore", target[0].address, packed, second.directory / "dump.rdb", "--yes")
     output = run(*restore, status=1).output
-    assert "has no database 1" in output and "do not work across slots, which affects 'raw'" in output
+    assert "has no database 1" in output and "or with a renamed series, which affects 'raw'" in output
     assert "Pass --allow-incomplete" in run(*restore, "--skip-unsupported", status=1).output
     run(*restore, "--skip-unsupported", "--allow-incomplete")
     with connect(target[0]) as client:

@@ -71,22 +71,21 @@ def test_reconnection_keeps_the_database_and_does_not_hide_a_restart(single, mon
 
 
 @pytest.mark.parametrize("kind", ["hashslot", "redis"])
-def test_base_file_does_not_pass_for_the_whole_aof(single, tmp_path, back_up, kind):
+def test_base_file_does_not_pass_for_the_whole_aof(single, tmp_path, kind):
     source = single(kind, "--appendonly", "yes", "--appendfsync", "always")
     source.client.set("a", "new")
     target = single()
     directory = Path(source.client.config_get("dir")["dir"], "appendonlydir")
     (base,) = directory.glob("*.rdb")
     (tmp_path / "link.rdb").symlink_to(base)
-    for path in (directory.parent, directory, base, tmp_path / "link.rdb"):
+    for path in (base, tmp_path / "link.rdb"):
         assert "To load a whole AOF" in run("restore", target.address, path, "--yes", status=1).output
     restore_base = ("restore", target.address, shutil.copy(base, tmp_path), "--yes")
     assert "Pass --allow-incomplete" in run(*restore_base, status=1).output
     assert "lacks any later writes" in run(*restore_base, "--allow-incomplete").output
-    shutil.copytree(directory, tmp_path / "copy/appendonlydir")
-    advised = single("hashslot", "--appendonly", "yes", "--dir", str(tmp_path / "copy"))
-    run("restore", target.address, back_up(advised), "--yes")
-    assert target.client.exists("a")
+    for path in (directory.parent, directory):
+        run("restore", target.address, path, "--yes")
+        assert target.client.getdel("a") == b"new"
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,106 @@
+"""Read keys with DUMP, also all keys of a server that refuses replication. Performs I/O."""
+
+from __future__ import annotations
+
+import struct
+import threading
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from typing import IO, Any
+
+from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply, raise_first_error
+from hashslot.admin.databases import list_used_databases
+from hashslot.admin.restoring.payloads import decode_value
+from hashslot.client.options import ConnectOptions
+from hashslot.formats.host_port import HostPort
+from hashslot.node.binary.primitives import encode_string
+from hashslot.node.persistence.encodings.hashes import TAG_HASH_VALKEY
+from hashslot.node.persistence.options import SaveOptions
+from hashslot.node.persistence.payload import restore_functions, unwrap_encoded_value
+from hashslot.node.persistence.raw_values import RawValue
+from hashslot.node.persistence.rdb import EXPIRE_MS, NEWEST_REDIS, RdbWriter, encode_key
+from hashslot.node.persistence.records import KeyRecord
+
+KEYS_PER_ROUND_TRIP = 256
+_NO_EXPIRY, _NO_KEY = -1, -2
+_OPTIONS = SaveOptions(version=NEWEST_REDIS)
+
+
+def dump_keys(server: AdminConnection, database: int, keys: Sequence[bytes]) -> list[KeyRecord]:
+    """Return those of `keys` that `server` has in `database`, with a `RawValue` and the expiry time of each.
+
+    Raises: AdminError if it fails or refuses, as it does for a key that has moved.
+    """
+    payloads = server.execute_many([("DUMP", key) for key in keys], database)
+    raise_first_error(payloads)
+    records = []
+    for key, payload, expire_ms in zip(keys, payloads, _read_expiry_times(server, database, keys), strict=True):
+        if payload is not None and expire_ms != _NO_KEY:
+            value = RawValue(unwrap_encoded_value(payload), len(payload))
+            records.append(KeyRecord(database, key, value, None if expire_ms == _NO_EXPIRY else expire_ms))
+    return records
+
+
+def _read_expiry_times(server: AdminConnection, database: int, keys: Sequence[bytes]) -> list[int]:
+    """Return what PEXPIRETIME replies for each of `keys`, also on Redis 6.2, which lacks it. Raises: AdminError."""
+    replies = server.execute_many([("PEXPIRETIME", key) for key in keys], database)
+    if not any(isinstance(reply, ErrorReply) for reply in replies):
+        return replies
+    times: dict[bytes, int] = {}
+    # A TTL gives the exact time only if the server's clock has shown the same millisecond before and after it.
+    while unknown := [key for key in keys if key not in times]:
+        requests: list[tuple[Any, ...]] = [("TIME",), *(each for key in unknown for each in (("PTTL", key), ("TIME",)))]
+        replies = server.execute_many(requests, database)
+        raise_first_error(replies)
+        clock_ms = [int(seconds) * 1000 + int(micros) // 1000 for seconds, micros in replies[::2]]
+        for key, ttl_ms, before_ms, after_ms in zip(unknown, replies[1::2], clock_ms, clock_ms[1:], strict=False):
+            if ttl_ms < 0 or before_ms == after_ms:
+                times[key] = ttl_ms if ttl_ms < 0 else before_ms + ttl_ms
+    return [times[key] for key in keys]
+
+
+class ScanDownload:
+    """Copies the keys and function libraries of the server at `host`, with the interface of `SnapshotDownload`.
+
+    The keys are not from one moment, unless nothing writes to them.
+    """
+
+    def __init__(self, host: HostPort, connect_options: ConnectOptions) -> None:
+        self._connection = AdminConnection(host, connect_options, has_answered=True)
+        self.size = 0
+        self.cancelled = threading.Event()
+
+    def run(self, file: IO[bytes]) -> None:
+        """Write the data to `file`, in the RDB format. Raises: AdminError if the server fails or refuses; OSError."""
+        with closing(self._connection) as server:
+            writer = RdbWriter(_OPTIONS)
+            writer.write_header()
+            (functions,) = server.execute_many([("FUNCTION", "DUMP")])
+            for code in restore_functions(functions) if isinstance(functions, bytes) else ():
+                writer.write_function(code)
+            for database in list_used_databases(server):
+                writer.write_select(database)
+                for keys in self._scan(database):
+                    writer.write_raw(b"".join(map(_encode_record, dump_keys(server, database, keys))))
+                    self.size += file.write(writer.take_output())
+            file.write(writer.finish())
+
+    def _scan(self, database: int) -> Iterator[list[bytes]]:
+        """Yield each key of `database` once, although SCAN may repeat one."""
+        cursor, seen = b"0", set[bytes]()
+        while not self.cancelled.is_set():
+            cursor, keys = self._connection.execute("SCAN", cursor, "COUNT", KEYS_PER_ROUND_TRIP, database=database)
+            yield list(set(keys) - seen)
+            seen.update(keys)
+            if cursor == b"0":
+                return
+        raise AdminError(f"the scan of {self._connection.host} was cancelled")
+
+
+def _encode_record(record: KeyRecord) -> bytes:
+    """Return a key with a `RawValue` as it appears in an RDB file."""
+    assert isinstance(record.value, RawValue)
+    if record.value.encoded[0] == TAG_HASH_VALKEY:  # In a file of Redis, that tag has another meaning.
+        return encode_key(record.key, decode_value(record.value.encoded), record.expire_ms, _OPTIONS)
+    expiry = b"" if record.expire_ms is None else struct.pack("<Bq", EXPIRE_MS, record.expire_ms)
+    return expiry + record.value.encoded[:1] + encode_string(record.key, False) + record.value.encoded[1:]

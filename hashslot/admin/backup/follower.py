@@ -1,0 +1,104 @@
+"""Copy the keys that change on the source to the target. Performs I/O."""
+
+from __future__ import annotations
+
+import time
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+
+from hashslot.admin.backup.changes import ChangedKeys
+from hashslot.admin.backup.dumps import KEYS_PER_ROUND_TRIP, dump_keys
+from hashslot.admin.backup.selection import KeyName, KeySelection
+from hashslot.admin.backup.snapshots import WATCH_INTERVAL_S, find_change
+from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply
+from hashslot.admin.databases import has_database
+from hashslot.admin.primaries import Primaries
+from hashslot.admin.restoring.inspector import KeyInspector
+from hashslot.admin.restoring.writer import KeyWriter
+from hashslot.node.persistence.raw_values import KeyBatch
+from hashslot.node.persistence.records import KeyRecord
+
+_DUMP_BYTES_PER_S = 20_000_000
+"""The pace at which one key is copied again. DUMP blocks the source, and this leaves it about nine tenths of its time."""
+_EXPIRY_MARGIN_MS = 2000
+
+
+class Follower:
+    """Keeps the target of `inspector` up to date with the `changes` of `source`. All methods may raise AdminError.
+
+    Attributes:
+        complete_s: The monotonic time up to which the target has all writes.
+        copied: The number of times that a key has been copied or deleted.
+    """
+
+    def __init__(
+        self, source: Primaries, changes: ChangedKeys, selection: KeySelection, inspector: KeyInspector, since_s: float
+    ) -> None:
+        """Prepare to copy the writes since the monotonic time `since_s`. Create this before the source can change."""
+        self._source, self._changes, self._selection, self._inspector = source, changes, selection, inspector
+        self._observed = source.cluster.observed if source.cluster else None
+        self._watched_s = self._taken_s = self.complete_s = since_s
+        self._postponed: dict[KeyName, float] = {}
+        """The changed keys that are too large to be copied again yet, and since when their copy may be outdated."""
+        self._next_copy_s: dict[KeyName, float] = {}
+        self.writer = KeyWriter(inspector, replaces=True, expects_existing=True)
+        self.copied = 0
+
+    def take_changes(self) -> set[KeyName]:
+        """Return the keys that have changed since the last call. Raises: AdminError if the source's slots have moved."""
+        cluster, now_s = self._source.cluster, time.monotonic()
+        keys = self._changes.take(self._source.list_owners(), self._source.connect_options.timeout_s)
+        if cluster and self._observed and now_s > self._watched_s + WATCH_INTERVAL_S:
+            self._watched_s = now_s
+            if change := find_change(self._observed, cluster.refresh()):
+                raise AdminError(f"the source has changed: {change}")
+        self._postponed = dict.fromkeys(keys, self._taken_s) | self._postponed
+        self._taken_s = now_s
+        return keys
+
+    def catch_up(self, *, is_paced: bool = True) -> None:
+        """Copy the keys that have changed. If it `is_paced`, a large one that was copied recently has to wait."""
+        self.take_changes()
+        now_s = time.monotonic()
+        self._next_copy_s = {name: next_s for name, next_s in self._next_copy_s.items() if is_paced and next_s > now_s}
+        due = self._postponed.keys() - self._next_copy_s.keys()
+        self.writer.write_all(self._read_changed(due))
+        self._postponed = {name: since_s for name, since_s in self._postponed.items() if name not in due}
+        self.complete_s = min(self._postponed.values(), default=self._taken_s)
+        self.copied += len(due)
+
+    def _read_changed(self, names: Iterable[KeyName]) -> Iterator[KeyBatch]:
+        """Yield the source's keys `names` with their new names, after deleting those from the target that are gone."""
+        for server, database, keys in group_by_owner(self._source, names):
+            records = dump_keys(server, database, keys)
+            # The writer leaves out a key that has expired, and would keep its older value.
+            soon_ms, now_s = self._inspector.latest_now_ms + _EXPIRY_MARGIN_MS, time.monotonic()
+            lasting = {record.key for record in records if record.expire_ms is None or record.expire_ms > soon_ms}
+            delete_keys(self._inspector.primaries, [self._selection.rename(database, key) for key in set(keys) - lasting])
+            for record in records:
+                self._next_copy_s[database, record.key] = now_s + record.value.size / _DUMP_BYTES_PER_S  # type: ignore[attr-defined]
+            yield from self._selection.apply([[*records]])
+
+
+def group_by_owner(primaries: Primaries, names: Iterable[KeyName]) -> Iterator[tuple[AdminConnection, int, list[bytes]]]:
+    """Yield the keys `names` in small batches, each with its owner among `primaries` and its database."""
+    groups: defaultdict[tuple[AdminConnection, int], list[bytes]] = defaultdict(list)
+    for database, key in names:
+        groups[primaries.find_owner(key), database].append(key)
+    for (owner, database), keys in groups.items():
+        if has_database(owner, database):
+            for start in range(0, len(keys), KEYS_PER_ROUND_TRIP):
+                yield owner, database, keys[start : start + KEYS_PER_ROUND_TRIP]
+
+
+def read_keys(primaries: Primaries, names: Iterable[KeyName]) -> list[KeyRecord]:
+    """Return those of the keys `names` that `primaries` have. Raises: AdminError."""
+    return [record for group in group_by_owner(primaries, names) for record in dump_keys(*group)]
+
+
+def delete_keys(primaries: Primaries, names: Iterable[KeyName]) -> None:
+    """Delete the keys `names` from `primaries`, wherever their slots move. Raises: AdminError."""
+    for owner, database, keys in group_by_owner(primaries, names):
+        for key, reply in zip(keys, owner.execute_many([("UNLINK", key) for key in keys], database), strict=True):
+            if isinstance(reply, ErrorReply):
+                primaries.execute_for_key(key, "UNLINK", key, database=database)

@@ -1,0 +1,324 @@
+"""Make an empty target an equal copy of a running server or cluster. Performs I/O.
+
+A snapshot is restored, the keys that change afterwards are copied again, and new snapshots of both sides are compared.
+Until they are equal and the source is quiet, the target has `MARKER_KEY`, and holds nothing but this copy. So any
+disturbance has one remedy, also a failover, a FLUSHALL or a repeated command: the copy is emptied, and begins again.
+"""
+
+from __future__ import annotations
+
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, contextmanager
+from pathlib import Path
+
+from msgspec import Struct
+
+from hashslot.admin import display
+from hashslot.admin.backup.changes import ChangedKeys, DatabaseReplaced
+from hashslot.admin.backup.comparison import find_differences, find_unmatched, iter_digests
+from hashslot.admin.backup.definitions import DefinitionRestorer
+from hashslot.admin.backup.download import ReplicationRefused
+from hashslot.admin.backup.follower import Follower, delete_keys, read_keys
+from hashslot.admin.backup.restore import BackupRestorer
+from hashslot.admin.backup.selection import KeyName, KeySelection, NameSurvey, format_name
+from hashslot.admin.backup.snapshots import take_snapshot
+from hashslot.admin.backup.source import RestoreSource
+from hashslot.admin.byte_progress import ignore_progress
+from hashslot.admin.connection import AdminError
+from hashslot.admin.primaries import Primaries, connect_to_primaries
+from hashslot.admin.restoring.copies import read_run_ids, require_same_primaries, wait_for_copies
+from hashslot.admin.restoring.inspector import KeyInspector
+from hashslot.admin.restoring.writer import KeyWriter
+from hashslot.client.options import ConnectOptions
+from hashslot.client.replies import parse_info_fields
+from hashslot.formats.host_port import HostPort
+from hashslot.health.restore_marker import MARKER_KEY
+from hashslot.node.persistence.raw_values import KeyBatch, list_batch_records
+
+_FINGERPRINT = "an equal copy of a server"
+_ROUND_S = 0.05
+_REPORT_INTERVAL_S = 5.0
+_QUIET_S = 1.0
+"""The least time for which the source must be quiet, however fast the comparison is."""
+_RETRY_S = 1.0
+_FAILURES_MAX = 3
+"""The attempts that may fail in a row before they have caught up."""
+
+
+class SourceNotQuiet(AdminError):
+    """The source has been written to during the comparison."""
+
+
+class CopyOptions(Struct, frozen=True, kw_only=True):
+    """How to copy. With `follows`, the copy is kept up to date until `should_finish` returns True."""
+
+    selection: KeySelection
+    skips_unsupported: bool
+    allows_incomplete: bool
+    follows: bool
+    confirm: Callable[[], bool]
+    should_finish: Callable[[], bool]
+    on_not_quiet: Callable[[SourceNotQuiet], None]
+    """Raises its argument, or returns to go on following."""
+
+
+class ServerSide:
+    """The source or the target, which can be found again after a failover."""
+
+    def __init__(self, entry: HostPort, connect_options: ConnectOptions, *, is_followed: bool = False) -> None:
+        self._hosts, self._connect_options, self._is_followed = [entry], connect_options, is_followed
+        self.refusal = ""
+        """Why it cannot be replicated, once it has refused."""
+
+    @contextmanager
+    def connect(self) -> Iterator[Primaries]:
+        """Connect through the first known node that answers, unless that is a standalone replica. Raises: AdminError."""
+        errors = []
+        for host in self._hosts:
+            with ExitStack() as stack:
+                try:
+                    primaries = stack.enter_context(connect_to_primaries(host, self._connect_options))
+                    self._learn_hosts(primaries)
+                    primaries.require_settled()
+                except AdminError as error:
+                    errors.append(error)
+                    continue
+                yield primaries
+                return
+        raise errors[0]
+
+    def _learn_hosts(self, primaries: Primaries) -> None:
+        """Remember the other nodes. Raises: AdminError for a standalone replica that has lost its primary."""
+        if primaries.cluster is not None:
+            others = [member.host for member in primaries.cluster.observed.members.values()]
+        else:
+            server = primaries.connections[0]
+            fields = parse_info_fields(server.execute("INFO", "replication"))
+            if fields.get("master_link_status", "up") != "up":
+                raise AdminError(f"{server.host} is a replica that has lost its primary, and may lack writes")
+            lines = [text for name, text in fields.items() if name.startswith("slave") and text.startswith("ip=")]
+            replicas = [dict(part.split("=", 1) for part in text.split(",")) for text in lines]
+            others = [HostPort(each["ip"], int(each["port"])) for each in replicas if each["port"] != "0"]
+        self._hosts = list(dict.fromkeys([*self._hosts, *others]))
+
+    def take_snapshot(self, primaries: Primaries, scratch: Path, changes: ChangedKeys | None = None) -> RestoreSource:
+        """Return the data of `primaries`, through replication or else with SCAN and DUMP. Raises: AdminError; OSError."""
+        if not self.refusal:
+            try:
+                return take_snapshot(primaries, scratch, changes=changes)
+            except ReplicationRefused as error:
+                if self._is_followed:
+                    raise AdminError(
+                        f"--follow needs replication, but {error}. Stop the writes, and omit --follow"
+                    ) from None
+                self.refusal = str(error)
+        return take_snapshot(primaries, scratch, scans=True)
+
+
+class ServerCopy:
+    """Copies `source` to `target`, with temporary files in the directory `scratch`."""
+
+    def __init__(self, source: ServerSide, target: ServerSide, options: CopyOptions, scratch: Path) -> None:
+        self.source, self.target, self.options, self._scratch = source, target, options, scratch
+        self.has_written = False
+        self.may_be_empty = False
+        """Whether the source has been seen to flush its data, and has not merely lost it."""
+        self.failures = 0
+
+    def run(self) -> None:
+        """Make the copy, and print the result. With `follows`, start again after a disturbance.
+
+        Raises: AdminError; OSError.
+        """
+        last_notice = ""
+        while True:
+            attempt = None
+            try:
+                with ExitStack() as stack:
+                    source, target = stack.enter_context(self.source.connect()), stack.enter_context(self.target.connect())
+                    scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=self._scratch)))
+                    changes = stack.enter_context(closing(ChangedKeys(self.options.selection)))
+                    attempt = _Attempt(self, source, target, changes, scratch)
+                    attempt.run()
+                    return
+            except AdminError as error:
+                self.failures += attempt is not None
+                is_final = isinstance(error, SourceNotQuiet) or self.failures > _FAILURES_MAX
+                if is_final or not (self.options.follows and self.has_written):
+                    raise
+                self.may_be_empty |= isinstance(error, DatabaseReplaced)
+                if attempt is not None or str(error) != last_notice:
+                    last_notice = str(error)
+                    display.print_line(f"Starting again as soon as both sides are ready, because {error}.")
+                time.sleep(_RETRY_S)
+
+
+class _Attempt:
+    """One pass from the source's snapshot to the comparison. All methods may raise AdminError or OSError."""
+
+    def __init__(self, copy: ServerCopy, source: Primaries, target: Primaries, changes: ChangedKeys, scratch: Path) -> None:
+        self._copy, self._options, self._source, self._target = copy, copy.options, source, target
+        self._changes, self._scratch = changes, scratch
+        self._inspector, self._source_clock = KeyInspector(target), KeyInspector(source)
+        self._follower = Follower(source, changes, copy.options.selection, self._inspector, time.monotonic())
+
+    def run(self) -> None:
+        """Copy, follow and compare."""
+        if (definitions := self._write_first_copy()) is None:
+            return
+        while True:
+            if self._options.follows:
+                self._follow()
+            try:
+                return self._finish(definitions)
+            except SourceNotQuiet as error:
+                self._options.on_not_quiet(error)
+
+    def _take_source_snapshot(self, changes: ChangedKeys | None = None) -> RestoreSource:
+        """Return the selected data of the source."""
+        snapshot = self._copy.source.take_snapshot(self._source, self._scratch, changes)
+        snapshot.selection, snapshot.fingerprint = self._options.selection, _FINGERPRINT
+        return snapshot
+
+    def _write_first_copy(self) -> DefinitionRestorer | None:
+        """Check and restore a snapshot, and return its definitions, or None if the user wants no change."""
+        copy, options = self._copy, self._options
+        if set(filter(None, read_run_ids(self._source).values())) & set(read_run_ids(self._target).values()):
+            raise AdminError("the source and the target are the same. Give the target first, and then the source")
+        snapshot = self._take_source_snapshot(self._changes)
+        restorer = BackupRestorer(snapshot, self._target, "refuse", options.skips_unsupported)
+        definitions = restorer.check(allows_incomplete=options.allows_incomplete)
+        if copy.source.refusal:
+            display.print_line("The source refuses replication, so it is read with SCAN and DUMP, without search indexes.")
+        if restorer.is_resuming:
+            if not snapshot.key_count and not copy.may_be_empty:
+                raise AdminError("the source is empty, so the unfinished copy may be the only one, and is kept")
+            display.print_line("The target's keys are deleted first, and copied again.")
+        if not copy.has_written and not options.confirm():
+            return None
+        copy.has_written = True
+        if restorer.is_resuming:
+            # The marker goes last, because it allows the next attempt to delete the other keys.
+            for owner in sorted(self._target.list_owners(), key=lambda each: each is self._target.find_owner(MARKER_KEY)):
+                owner.execute("FLUSHALL")
+            definitions = DefinitionRestorer(snapshot, self._target)
+        restorer.write(definitions, replaces_definitions=True)
+        copy.may_be_empty = not snapshot.key_count
+        _remove_files(snapshot)
+        return definitions
+
+    def _catch_up(self, *, is_paced: bool) -> None:
+        """Copy the changed keys. Raises: AdminError if the target cannot take one."""
+        self._follower.catch_up(is_paced=is_paced)
+        refused = self._follower.writer.tally.refused
+        if refused.count and not self._options.skips_unsupported:
+            raise AdminError(f"the target cannot take {refused.examples[0]}")
+
+    def _follow(self) -> None:
+        """Copy the changed keys and show the lag, until the user asks to finish."""
+        follower, report_s, lag_s = self._follower, 0.0, 0.0
+        self._catch_up(is_paced=True)
+        self._copy.failures = 0
+        while not self._options.should_finish():
+            started_s, complete_s = time.monotonic(), follower.complete_s
+            self._catch_up(is_paced=True)
+            lag_s = max(lag_s, time.monotonic() - complete_s)
+            if started_s >= report_s:
+                display.print_line(f"Following: the lag is up to {lag_s:.2f} s, with {follower.copied:,} changes copied.")
+                report_s, lag_s = started_s + _REPORT_INTERVAL_S, 0.0
+            time.sleep(max(0.0, started_s + _ROUND_S - time.monotonic()))
+
+    def _finish(self, first_definitions: DefinitionRestorer) -> None:
+        """Compare all keys, correct any that differ, and end the copy if the source has been quiet."""
+        is_followed = not self._copy.source.refusal
+        if is_followed:
+            self._catch_up(is_paced=False)
+        started_s = time.monotonic()
+        self._target.refresh()
+        run_ids, snapshot = read_run_ids(self._target), self._take_source_snapshot()
+        try:
+            left_out = self._make_equal(snapshot, started_s if is_followed else None)
+            definitions = DefinitionRestorer(snapshot, self._target)
+        finally:
+            _remove_files(snapshot)
+        if not self._options.skips_unsupported and definitions.unsupported:
+            raise AdminError(f"the target cannot take {definitions.unsupported[0]}")
+        for text in definitions.install_libraries(replaces=True):
+            display.print_line(f"Cannot restore {text}.")
+        definitions.install_indexes(replaces=definitions.search != first_definitions.search, is_resuming=True)
+        self._target.refresh()
+        require_same_primaries(self._target, run_ids)
+        wait_for_copies(self._target, self._target.list_owners())
+        if is_followed:
+            time.sleep(max(0.0, started_s + _QUIET_S - time.monotonic()))
+            self._require_quiet(started_s)
+        self._target.execute_for_key(MARKER_KEY, "DEL", MARKER_KEY)
+        exception = f", except for {left_out:,} that it cannot take" if left_out else ""
+        display.print_line(
+            f"The copy is complete. The source has been quiet, and each of its keys has the same type, value and expiry "
+            f"time on the target{exception}."
+        )
+
+    def _make_equal(self, snapshot: RestoreSource, quiet_since_s: float | None) -> int:
+        """Make the target equal to the source's `snapshot`, and return the number of keys that it cannot take.
+
+        The source must have been quiet since the monotonic time `quiet_since_s`. If that is None, no stream shows
+        whether it was, and so no key may differ.
+        """
+        if quiet_since_s is not None:
+            self._require_quiet(quiet_since_s)
+        if not (differing := self._compare(snapshot)):
+            return 0
+        names, writer = NameSurvey(snapshot.selection), KeyWriter(self._inspector)
+        delete_keys(self._target, differing)
+        writer.write_all(_select(batch, differing) for batch in names.watch(snapshot.read_all(ignore_progress)))
+        names.require_unique_names(lambda: snapshot.read_all(ignore_progress))
+        refused = writer.tally.refused
+        if refused.count and not self._options.skips_unsupported:
+            raise AdminError(f"the target cannot take {refused.examples[0]}")
+        if len(differing) == refused.count:
+            return refused.count
+        if quiet_since_s is None:
+            raise SourceNotQuiet(f"{len(differing):,} keys have changed meanwhile, such as {format_name(min(differing))}")
+        display.print_line(
+            f"{len(differing):,} keys differed, such as {format_name(min(differing))}, and were copied again."
+        )
+        if len(differing := self._compare(snapshot)) > refused.count:
+            raise AdminError(f"{format_name(min(differing))} differs on the target. Does another client write there?")
+        return refused.count
+
+    def _compare(self, snapshot: RestoreSource) -> set[KeyName]:
+        """Return the keys that differ between the source's `snapshot` and the target."""
+        copied = self._copy.target.take_snapshot(self._target, self._scratch)
+        differing = find_differences(snapshot, copied, self._now_ms)
+        _remove_files(copied)
+        return differing
+
+    @property
+    def _now_ms(self) -> int:
+        """A Unix time that no clock of either side has passed."""
+        return max(self._inspector.latest_now_ms, self._source_clock.latest_now_ms)
+
+    def _require_quiet(self, since_s: float) -> None:
+        """Raise SourceNotQuiet if the source has changed since the monotonic time `since_s`, other than by expiry."""
+        deleted, selection = self._follower.take_changes(), self._options.selection
+        written_s, name = self._changes.last_write
+        if written_s >= since_s:
+            raise SourceNotQuiet(f"the source is still being written to, as at {format_name(name)}")
+        records = read_keys(self._target, [selection.rename(*each) for each in deleted])
+        records += [selection.rename_record(record) for record in read_keys(self._source, deleted)]
+        if differing := find_unmatched(iter_digests(records, self._now_ms)):
+            raise SourceNotQuiet(f"the source is still being written to, as at {format_name(min(differing))}")
+
+
+def _select(batch: KeyBatch, names: set[KeyName]) -> KeyBatch:
+    """Return the keys in `batch` that have one of `names`."""
+    return [record for record in list_batch_records(batch) if (record.db, record.key) in names]
+
+
+def _remove_files(snapshot: RestoreSource) -> None:
+    """Delete the temporary files of `snapshot`."""
+    for file in snapshot.files:
+        file.path.unlink()

@@ -1,0 +1,167 @@
+"""`restore --until` finds a cluster's data of a past second in its nodes' files."""
+
+from __future__ import annotations
+
+import hashlib
+import math
+import time
+
+import pytest
+
+from hashslot.admin.backup.past import ClusterPast, format_time
+from hashslot.admin.connection import AdminError
+from hashslot.cluster.slotmap import bits_to_slots
+from hashslot.cluster.slots import key_slot, slots_to_ranges
+from hashslot.node.aof.retained_files import RoleRecord
+from hashslot.node.persistence.rdb import RdbWriter
+from tests.hashslot.admin.backup.datasets import connect, fill, read_all
+from tests.support.admin_tool import run
+from tests.support.processes.polling import until
+
+ALL, LOW, HIGH = ((0, 16383),), ((0, 99),), ((100, 16383),)
+
+
+def write_node(directory, records, generations=((0, None),)):
+    """Write a node's `records`, and its generations, each of which has a start and an end."""
+    (retained := directory / "retained").mkdir(parents=True)
+    (retained / "roles.jsonl").write_bytes(b"".join(record.encode() for record in records) + b'\n{"time_ms": 9')
+    for start_s, end_s in generations:
+        writer = RdbWriter()
+        writer.write_header([(b"ctime", start_s)])
+        (retained / f"{start_s}.rdb").write_bytes(writer.finish())
+        manifest = directory / "aof.manifest" if end_s is None else retained / f"{end_s}.1.generation"
+        manifest.write_text(f"file {start_s}.rdb seq 1 type b\n")
+    return directory
+
+
+def describe(past, time_s):
+    return [
+        (each.files[0].parents[1].name, *slots_to_ranges(bits_to_slots(each.slots))) for each in past.list_shards(time_s)
+    ]
+
+
+def test_shard_has_the_data_of_its_latest_primary(tmp_path):
+    old = [RoleRecord(1000, "s", 1, ALL), RoleRecord(30_000, "s", 1, ALL), RoleRecord(35_000)]
+    new = [RoleRecord(1000), RoleRecord(20_500, "s", 2, ALL)]
+    past = ClusterPast([write_node(tmp_path / "old", old), write_node(tmp_path / "new", new)])
+    assert [describe(past, second)[0][0] for second in (2, 20, 21, 32, math.inf)] == ["old", "old", "new", "new", "new"]
+    assert past.find_earliest_s() == 2
+    with pytest.raises(AdminError, match="lack the data of"):
+        ClusterPast([tmp_path / "old"]).list_shards(40)
+
+
+def test_moving_slots_are_with_their_owner_or_else_their_target(tmp_path):
+    source = [RoleRecord(0, "a", 1, ALL), RoleRecord(20_000, "a", 1, HIGH)]
+    target = [RoleRecord(10_000, "b", incoming=LOW), RoleRecord(30_000, "b", 2, LOW, importing=((100, 100),))]
+    past = ClusterPast([write_node(tmp_path / "a", source), write_node(tmp_path / "b", target)])
+    assert describe(past, 15) == [("a", *ALL)]
+    assert describe(past, 25) == [("a", *HIGH), ("b", *LOW)]
+    assert describe(past, 35) == [("b", *LOW), ("a", *HIGH), ("b", (100, 100))]
+
+
+def test_gap_in_the_files_limits_how_far_back_they_reach(tmp_path):
+    past = ClusterPast([write_node(tmp_path, [RoleRecord(0, "s", 1, ALL)], [(0, 10), (20, 30), (30, None)])])
+    assert past.find_earliest_s() == 21 and past.list_shards(30)[0].files[0].name == "20.rdb"
+    with pytest.raises(AdminError, match="reach back only to 1970-01-01T00:00:21Z"):
+        past.list_shards(20)
+
+
+def test_time_without_a_complete_aof_is_refused(tmp_path):
+    records = [RoleRecord(0, "s", 1, ALL), RoleRecord(5000, "s", 1, ALL, lacks_data=True), RoleRecord(9000, "s", 1, ALL)]
+    with pytest.raises(AdminError, match="00:00:10Z"):
+        ClusterPast([write_node(tmp_path, records)]).list_shards(7)
+
+
+def pass_second():
+    """Wait for the next whole second, and return it."""
+    second = int(time.time()) + 1
+    until(lambda: time.time() > second + 0.01, "the next second")
+    return format_time(second)
+
+
+def rewrite(server):
+    server.execute("BGREWRITEAOF")
+    server.until(lambda: not server.info("persistence")["aof_rewrite_in_progress"], "rewritten")
+
+
+@pytest.mark.real
+def test_each_moment_is_restored_across_rewrites_moves_failovers_and_restarts(cluster, single):
+    nodes = cluster(replicas=1, appendonly="yes", enable_debug_command="yes")
+    servers, moments = nodes.servers, {}
+
+    def remember(primaries):
+        with connect(nodes.servers[1]) as client:
+            client.mset_nonatomic({f"step:{number}": f"\r\n#TS:{2**40}\r\n{len(moments)}" for number in range(20)})
+        state = read_all(*(nodes.servers[index] for index in primaries))
+        moments[pass_second()] = state
+
+    fill(servers[0], has_field_ttls=True, has_modules=True)
+    remember((0, 1, 2))
+    for server in servers:
+        rewrite(server)
+    run("reshard", servers[1].address, "--from", nodes.ids[0], "--to", nodes.ids[1], "--slots", 3000, "--yes")
+    remember((0, 1, 2))
+    run("failover", servers[1].address, nodes.ids[3], "--yes")
+    nodes.kill(0)
+    nodes.restart(0)
+    nodes.until_healthy()
+    remember((3, 1, 2))
+    slot = key_slot(b"{a}1")
+    servers[2].client.mset({"{a}1": 1, "{a}2": 2})
+    nodes.execute(1, "CLUSTER", "SETSLOT", slot, "IMPORTING", nodes.ids[2])
+    nodes.execute(2, "CLUSTER", "SETSLOT", slot, "MIGRATING", nodes.ids[1])
+    state = read_all(*servers[1:4])
+    nodes.execute(2, "MIGRATE", servers[1].host, servers[1].port, "{a}1", 0, 5000)
+    nodes.execute(2, "MIGRATE", servers[1].host, servers[1].port, "{a}2", 0, 5000, "COPY")
+    moments[pass_second()] = state
+    for server in servers[1:4]:
+        server.client.flushall()
+        rewrite(server)
+    directories, target = [nodes.directory_of(index) for index in range(6)], single()
+    for moment, state in moments.items():
+        target.client.flushall()
+        assert f"as of {moment}" in run("restore", target.address, *directories, "--until", moment, "--yes").output
+        assert read_all(target) == state
+    replace = ("--existing", "replace", "--yes")
+    assert "reach back only" in run("restore", target.address, *directories, "--until", "1h", *replace, status=1).output
+    assert "lack the data" in run("restore", target.address, *directories[:2], *replace, status=1).output
+
+
+@pytest.mark.real
+def test_deleted_keys_return_to_their_own_cluster_and_a_stopped_node_is_only_read(cluster, single):
+    nodes = cluster(shards=1, appendonly="yes")
+    server, directory = nodes.servers[0], nodes.directory_of(0)
+    server.client.pipeline(transaction=False).set("orders:1", 1).set("orders:2", 2).set("cart", 3).execute()
+    moment = pass_second()
+    server.client.pipeline(transaction=False).delete("orders:1").set("orders:2", 0).delete("cart").set("new", 4).execute()
+    run("restore", server.address, directory, "--until", moment, "--match", "orders:*", "--existing", "replace", "--yes")
+    assert read_all(server) == {b"orders:1": (-1, b"1"), b"orders:2": (-1, b"2"), b"new": (-1, b"4")}
+    state, target = read_all(server), single()
+    nodes.kill(0)
+    with max(directory.glob("*/*.incr.aof")).open("ab") as file:
+        file.write(b"*3\r\n$3\r\nSET")
+
+    def read_files():
+        return {path: hashlib.sha256(path.read_bytes()).digest() for path in directory.rglob("*") if path.is_file()}
+
+    files = read_files()
+    run("restore", target.address, directory, "--yes")
+    assert read_all(target) == state and read_files() == files
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("setting", [("aof-retention", 1), ("aof-retention-max-size", 5000)])
+def test_oldest_files_give_way_to_the_limits(cluster, setting):
+    nodes = cluster(shards=1, appendonly="yes")
+    server, aof = nodes.servers[0], nodes.directory_of(0) / "appendonlydir"
+    server.client.set("large", b"x" * 10_000)
+    pass_second()
+    earliest_s = ClusterPast([aof]).find_earliest_s()
+    rewrite(server)
+    assert ClusterPast([aof]).find_earliest_s() == earliest_s
+    server.client.config_set(*setting)
+    until(lambda: [path.name for path in (aof / "retained").iterdir()] == ["roles.jsonl"], "deleted")
+    assert ClusterPast([aof]).find_earliest_s() > earliest_s
+    server.client.config_set("aof-retention", 0)
+    rewrite(server)
+    assert not (aof / "retained").exists()
