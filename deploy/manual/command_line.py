@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import inspect
-import textwrap
-from collections.abc import Iterator, Sequence
+import re
+from collections.abc import Iterator, Mapping, Sequence
 
 import click
 
-from deploy.manual.markup import escape_text, format_block, format_code, format_table, join_page
+from deploy.manual.markup import escape_text, format_block, format_definitions, join_page
 from hashslot.admin.options import with_connection_options
 from hashslot.cli.main import main
 from hashslot.cli.server import USAGE
@@ -17,10 +17,17 @@ _INTRODUCTION = """
 # Command line
 
 pip installs two programs: `hashslot`, with the commands below, and [`hashslot-server`](#hashslot-server). Each command
-prints the same help with `--help`. `hashslot --version` shows the version and the engine in use.
+prints its help and examples with `--help`. `hashslot --version` shows the version and the engine in use.
 """
 _VERBATIM = "\b\n"
-"""Marks a paragraph of a help text whose lines click does not wrap."""
+"""Marks the examples of a help text, whose lines click does not wrap. The guides have examples, so the page omits these."""
+_SHARED_OPTIONS = {
+    "Selection options": ("hashslot scale", "--port --dir"),
+    "Confirmation options": ("hashslot scale", "--yes --dry-run"),
+    "Size options": ("hashslot up", "--shards --replicas --nodes --setting --sync"),
+    "Migration options": ("hashslot cluster fix", "--allow-eviction --pipeline --migrate-timeout"),
+}
+"""For each heading, a command that has the options, and their names."""
 _OptionHelp = tuple[str, str]
 """The names of an option, and its description."""
 
@@ -44,45 +51,44 @@ def _list_options(context: click.Context) -> list[_OptionHelp]:
     return [record for option in options if (record := option.get_help_record(context))]
 
 
-def _list_connection_options() -> list[_OptionHelp]:
-    """Return the help of the options that the commands which connect to a cluster share."""
-    command = click.command("connect")(with_connection_options(lambda: None))
-    return _list_options(click.Context(command))
+def _list_shared_options(contexts: Sequence[click.Context]) -> dict[str, list[_OptionHelp]]:
+    """Return the sets of options that several of the commands take, by their heading."""
+    connect = click.command("connect")(with_connection_options(lambda: None))
+    options_by_command = {context.command_path: _list_options(context) for context in contexts}
+    shared = {"Connection options": _list_options(click.Context(connect))}
+    for heading, (path, names) in _SHARED_OPTIONS.items():
+        shared[heading] = [option for option in options_by_command[path] if set(option[0].split()) & set(names.split())]
+    return shared
 
 
-def _format_options(options: Sequence[_OptionHelp]) -> str:
-    """Return a table of `options`."""
-    return format_table(("Option", "Meaning"), ((format_code(names), escape_text(text)) for names, text in options))
-
-
-def _describe_command(context: click.Context, connection_options: Sequence[_OptionHelp]) -> Iterator[str]:
-    """Yield the heading, usage, description and options of a command. If it has all `connection_options`, link to them."""
+def _describe_command(context: click.Context, shared: Mapping[str, Sequence[_OptionHelp]]) -> Iterator[str]:
+    """Yield the heading, usage, description and options of a command. Link to the sets of `shared` options that it has."""
     command = context.command
     yield f"{'#' * len(context.command_path.split())} {context.command_path}"
     if type(command).get_help is not click.Command.get_help:
         yield format_block(command.get_help(context))
         return
-    yield format_block(" ".join([context.command_path, *command.collect_usage_pieces(context)]))
+    arguments = [piece for piece in command.collect_usage_pieces(context) if piece != command.options_metavar]
+    if arguments and not isinstance(command, click.Group):
+        yield f"Arguments: `{' '.join(arguments)}`"
     for paragraph in inspect.cleandoc(f"{command.help}").split("\n\n"):
-        is_verbatim = paragraph.startswith(_VERBATIM)
-        yield format_block(textwrap.dedent(paragraph.removeprefix(_VERBATIM))) if is_verbatim else escape_text(paragraph)
-    options = _list_options(context)
-    if set(connection_options) <= set(options):
-        options = [option for option in options if option not in connection_options]
-        yield "It takes the [connection options](#connection-options)."
+        if not paragraph.startswith(_VERBATIM):
+            yield re.sub(":$", ".", escape_text(paragraph))
+    options, links = _list_options(context), []
+    for heading, members in shared.items():
+        if set(members) <= set(options):
+            options = [option for option in options if option not in members]
+            links.append(f"[{heading.lower()}](#{heading.lower().replace(' ', '-')})")
+    if links:
+        yield f"It takes the {', '.join(links)}."
     if options:
-        yield _format_options(options)
+        yield format_definitions(options)
 
 
 def render_page() -> str:
     """Return the manual's reference page for the `hashslot` command line, as Markdown."""
     contexts = list(_list_commands(click.Context(main, info_name="hashslot")))
-    summaries = [
-        (f"[{each.command_path}](#{each.command_path.replace(' ', '-')})", escape_text(each.command.get_short_help_str(120)))
-        for each in contexts
-    ]
-    connection_options = _list_connection_options()
-    descriptions = [block for context in contexts for block in _describe_command(context, connection_options)]
-    overview = format_table(("Command", "Purpose"), summaries)
-    shared = ["## Connection options", _format_options(connection_options)]
-    return join_page(_INTRODUCTION, [overview, *shared, *descriptions, "## hashslot-server", format_block(USAGE)])
+    shared = _list_shared_options(contexts)
+    blocks = [block for heading, options in shared.items() for block in (f"## {heading}", format_definitions(options))]
+    blocks += [block for context in contexts for block in _describe_command(context, shared)]
+    return join_page(_INTRODUCTION, [*blocks, "## hashslot-server", format_block(USAGE)])

@@ -1,27 +1,26 @@
-"""Generates the list of Redis commands from their metadata and from the table of deliberate differences."""
+"""Generates the list of Redis commands from their metadata and from `differences.toml`."""
 
 from __future__ import annotations
 
-import re
+import tomllib
 from collections.abc import Iterator
+from pathlib import Path
 
-from deploy.manual.markup import DOCS, escape_text, format_code, format_table, join_page
+from deploy.manual.markup import join_page
 from hashslot.node.assembly.node import COMMANDS
-from hashslot.node.base.version import MODULES_SINCE, NOT_IN_REDIS, Since, expand_since, parse_version
-from hashslot.node.protocol.changes import NewOptions
+from hashslot.node.base.version import MODULES_SINCE, NOT_IN_REDIS, parse_version
 from hashslot.node.protocol.registry import Command
 
 _INTRODUCTION = """
 # Redis commands
 
-These are the commands that a hashslot node accepts. The column "Since" names the first version of Redis that has the
-command, which is what [version emulation](../compatibility.md#emulating-a-redis-version) goes by. Commands that Redis
-lacks are marked as such. The commands of JSON, search, time series and the probabilistic types count from Redis 8.0,
-although Redis Stack had most of them earlier.
+These are the commands that a hashslot node accepts, and how they differ from Redis on purpose. They have the syntax of
+Redis's documentation, which `COMMAND DOCS` prints together with a summary.
 
-Below a group's table are the deliberate differences from Redis in that group's commands. [Compatibility with Redis and
-Valkey](../compatibility.md) lists what is not supported. The [full list of
-differences](../internals/compatibility.md#deliberate-differences) also has those that concern no single command.
+A command that Redis 6.2 lacks follows the first version that has it, which is what [version
+emulation](../compatibility.md#emulating-a-redis-version) goes by. The commands of modules count from Redis 8.0, although
+Redis Stack had most of them earlier. Other pages list [what is not supported](../compatibility.md#not-supported), and the
+[differences that concern no single command](../internals/compatibility.md#deliberate-differences).
 """
 _GROUPS = {
     "string": "Strings", "hash": "Hashes", "list": "Lists", "set": "Sets", "sorted-set": "Sorted sets", "stream": "Streams",
@@ -33,50 +32,42 @@ _GROUPS = {
 }  # fmt: skip
 """The heading for a command's prefix, such as `json` in JSON.GET, or else for its group."""
 _OWN_DIFFERENCES = {"Search": "../search.md", "Time series": "../time-series.md"}
-_DIFFERENCES = DOCS / "internals/compatibility.md"
+_DIFFERENCES = Path(__file__).with_name("differences.toml")
+_OLDEST_EMULATED = (6, 2)
 _FIRST_VALKEY_ONLY = (9, 0)
 """Redis has no such version, so a command from it or a later one is Valkey's."""
 
 
 def _describe_origin(command: Command, parent: Command) -> str:
-    """Return the first server version that has `command`. `parent` is the command itself, unless it is a subcommand."""
+    """Return the first server version that has `command`, or "" if every emulated version has it.
+
+    `parent` is the command itself, unless it is a subcommand.
+    """
     redis_since = NOT_IN_REDIS if parent.redis_since == NOT_IN_REDIS else command.redis_since
     version = parse_version(command.since if redis_since in ("", NOT_IN_REDIS) else redis_since)
     if command.is_always_accepted:  # Redis accepted QUIT long before COMMAND listed it.
         version = min(version, parse_version(command.since))
     if redis_since != NOT_IN_REDIS and version < _FIRST_VALKEY_ONLY:
         major, minor = max(version, parse_version(MODULES_SINCE)) if command.group == "module" else version
-        return f"{major}.{minor}{_format_valkey_suffix(command.valkey_since)}"
-    return f"Not in Redis{_format_valkey_suffix(command.valkey_since)}"
+        return f"Redis {major}.{minor}" if (major, minor) > _OLDEST_EMULATED else ""
+    if command.valkey_since:
+        return "Only Valkey {}.{}".format(*parse_version(command.valkey_since))
+    return "Not in Redis"
 
 
-def _describe_since(since: Since) -> str:
-    """Return the first server versions that have an option."""
-    first = expand_since(since)
-    redis = "not in Redis" if first.redis == NOT_IN_REDIS else "since {}.{}".format(*parse_version(first.redis))
-    return redis + _format_valkey_suffix(first.valkey)
+def _format_name(command: Command) -> str:
+    """Return the name of a command as clients write it, such as CLIENT KILL."""
+    return command.name.upper().replace("|", " ")
 
 
-def _format_valkey_suffix(release: str) -> str:
-    """Return the text that names Valkey's `release` after a Redis version, or "" if `release` is empty."""
-    return "; Valkey {}.{}".format(*parse_version(release)) if release else ""
-
-
-def _format_tokens(change: NewOptions, command: Command) -> str:
-    """Return the options that `change` has added to `command`, with commas unless they are one phrase, like NO ONE."""
-    return change.tokens if change.tokens in command.syntax else ", ".join(change.tokens.split())
-
-
-def _describe_command(command: Command, parent: Command) -> tuple[str, str, str]:
-    """Return the table row of a command."""
-    notes = [
-        f"{_format_tokens(change, command)}: {_describe_since(change.since)}."
-        for change in command.changes
-        if isinstance(change, NewOptions)
-    ]
-    if command.deprecated_since:
-        notes.append("Deprecated.")
-    return format_code(command.syntax), _describe_origin(command, parent), escape_text(" ".join([command.summary, *notes]))
+def _format_names(members: list[tuple[Command, Command]]) -> Iterator[str]:
+    """Yield a paragraph of names for each version that has added some of the commands `members`."""
+    names_by_origin: dict[str, list[str]] = {}
+    for command, parent in members:
+        names_by_origin.setdefault(_describe_origin(command, parent), []).append(_format_name(command))
+    for origin in sorted(names_by_origin, key=lambda text: (bool(text), not text.startswith("Redis"), len(text), text)):
+        label = f"*{origin}:* " if origin else ""
+        yield label + ", ".join(names_by_origin[origin])
 
 
 def _list_commands() -> Iterator[tuple[Command, Command]]:
@@ -89,10 +80,9 @@ def _list_commands() -> Iterator[tuple[Command, Command]]:
 
 
 def read_differences() -> list[tuple[list[str], str]]:
-    """Return the commands and the text of each deliberate difference that names commands, with links for this page."""
-    table = _DIFFERENCES.read_text(encoding="utf-8").partition("## Deliberate differences")[2].partition("\n## ")[0]
-    rows = re.findall(r"^\| [^|]+ \| ([A-Z][A-Z .,_-]+) \| (.+) \|$", table, re.M)
-    return [(names.split(", "), re.sub(r"\]\((?!\.\./|http)", "](../internals/", text)) for names, text in rows]
+    """Return the commands and the text of each deliberate difference."""
+    differences = tomllib.loads(_DIFFERENCES.read_text(encoding="utf-8"))
+    return [(names.split(", "), " ".join(text.split())) for names, text in differences.items()]
 
 
 def render_page() -> str:
@@ -103,9 +93,8 @@ def render_page() -> str:
         groups[_GROUPS[prefix if dot else parent.group]].append((command, parent))
     blocks, differences = [], read_differences()
     for heading, members in groups.items():
-        rows = (_describe_command(*member) for member in members)
-        blocks += [f"## {heading}", format_table(("Command", "Since", "Description"), rows)]
-        present = {each.name.upper().replace("|", " ") for member in members for each in member}
+        blocks += [f"## {heading}", *_format_names(members)]
+        present = {_format_name(each) for member in members for each in member}
         named = (([name for name in names if name in present], text) for names, text in differences)
         lines = [f"- **{', '.join(names)}.** {text}" for names, text in named if names]
         if heading in _OWN_DIFFERENCES:

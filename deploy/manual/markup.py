@@ -39,6 +39,11 @@ def format_table(headings: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     return "\n".join([lines[0], "|---" * len(headings) + "|", *lines[1:]])
 
 
+def format_definitions(entries: Iterable[tuple[str, str]]) -> str:
+    """Return a list of names with their descriptions, which are plain text."""
+    return "\n".join(f"- `{name}`: {escape_text(text)}" for name, text in entries)
+
+
 def join_page(introduction: str, blocks: Iterable[str]) -> str:
     """Return a page of `introduction` and `blocks`, marked as generated."""
     return "\n\n".join([introduction.strip(), _GENERATED, *blocks]) + "\n"

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from functools import cached_property
 from typing import Any
 
-from deploy.manual.markup import escape_text, format_block, format_table, join_page
+from deploy.manual.markup import escape_text, format_block, format_definitions, format_table, join_page
 from hashslot import (
     Cluster,
     ExplorationError,
@@ -38,25 +38,12 @@ from hashslot import experiment, factories, plan, simulate
 from hashslot.containers import HashslotClusterContainer
 ```
 
-The signatures use these further types:
+The package is typed, so your editor shows the type of each argument, and `help()` shows examples. These conventions apply
+throughout:
 
-| Type | Meaning |
-|---|---|
-| `AllowedErrors` | An exception class, or a tuple of them. |
-| `ClientT` | The type of the client that `connect` creates. |
-| `ConnectOptions` | A login and TLS settings. A `redis://` or `rediss://` URL as the source can give the login instead. |
-| `DataLoader` | A function that receives a redis-py client and writes data through it. |
-| `Duration` | A string such as `"500ms"` or `"2min"`, or a number: seconds in the fixtures, milliseconds in the simulator. |
-| `ExperimentSource` | A built-in name, the path of a TOML file, a list of steps, or a function that returns one. |
-| `Fixture` | A pytest fixture, with the type of the value that a test receives. |
-| `InjectedFault` | One of the names that [`answer`](#answer) lists, such as `"LOST"`. |
-| `Key` | A key, as `str` or `bytes`. |
-| `Moment` | A `datetime`, a Unix time in seconds, or an ISO 8601 string. Without a time zone, it is local time. |
-| `NodeName` | A node's handle, number, port, address or ID. Any other string is a key, and stands for its primary. |
-| `NodeNames` | A `NodeName`, an availability zone, or a list of these. |
-| `Run` | One run of an exploration, which you use in a `with` statement. |
-| `SeedLayer` | A set of changes to the servers. Pass it on to `keep_changes` or `drop_changes` as it is. |
-| `Version` | A Redis version, such as `"7.2"`, `7` or `(7, 2)`. |
+- A duration is a string such as `"500ms"` or `"2min"`, or a number: seconds in the fixtures, milliseconds in the simulator.
+- A point in time is a `datetime`, a Unix time in seconds, or an ISO 8601 string. Without a time zone, it is local time.
+- A key is a `str` or `bytes`. Where a method of the fixtures expects a node, a key stands for its primary ([`node`](#node)).
 """
 _SHARED_NOTE = """\
 `Cluster`, `Server` and `SentinelGroup` all have the members below. Use them in a `with` or `async with` block, or call
@@ -93,38 +80,30 @@ _SIMULATED_MEMBERS = (
     "time_ms run run_until_served kill power_off restart start pause partition lag slow lose failover heal figures"
 )
 _SCENARIO_HELPERS = "resolve_name key_slot measure_bus_traffic wrap_key_source load_key_weights place_keys"
-_SIGNATURE_WIDTH = 80
+_SIGNATURE_WIDTH = 100
 
 
 def _format_signature(name: str, target: Any) -> str:
-    """Return the signature of a function or class as a code block, with one parameter per line if it is long."""
+    """Return the signature of a function or class as a code block, with its defaults and the type of its result."""
     signature = inspect.signature(target)
-    parts: list[str] = []
-    for parameter in signature.parameters.values():
-        if parameter.kind is parameter.KEYWORD_ONLY and not any(part.startswith("*") for part in parts):
-            parts.append("*")
-        if parameter.name != "self":
-            bare = parameter.replace(annotation=parameter.empty, default=parameter.empty)
-            default = "" if parameter.default is parameter.empty else f" = {parameter.default!r}"
-            parts.append(f"{bare}: {parameter.annotation}{default}")
-    result = "" if inspect.isclass(target) else f" -> {signature.return_annotation}"
-    text = f"{name}({', '.join(parts)}){result}"
-    if len(text) > _SIGNATURE_WIDTH:
-        text = "\n".join([f"{name}(", *(f"    {part}," for part in parts), f"){result}"])
+    parameters = [each.replace(annotation=each.empty) for each in signature.parameters.values() if each.name != "self"]
+    text = f"{name}{inspect.Signature(parameters)}"
+    if not inspect.isclass(target) and signature.return_annotation != "None":
+        text += f" -> {signature.return_annotation}"
+    text = textwrap.fill(text, _SIGNATURE_WIDTH, subsequent_indent="    ", break_long_words=False, break_on_hyphens=False)
     return format_block(text, "python3")
 
 
 def convert_docstring(docstring: str) -> Iterator[str]:
-    """Yield the Markdown blocks of a docstring with the sections Args, Attributes, Raises and Example."""
+    """Yield the Markdown blocks of a docstring with the sections Args, Attributes and Raises. An Example is left out."""
     for paragraph in re.split(r"\n\n(?=\S)", docstring):
         label, _, body = paragraph.partition(":\n")
-        if label == "Example":
-            yield format_block(textwrap.dedent(body), "python")
-        elif label in ("Args", "Attributes"):
-            entries = (entry.partition(": ") for entry in re.split(r"\n(?=\S)", textwrap.dedent(body)))
-            rows = ((f"`{names}`", escape_text(text)) for names, _, text in entries)
-            yield format_table(("Argument" if label == "Args" else "Attribute", "Meaning"), rows)
-        else:
+        entries = [entry.partition(": ")[::2] for entry in re.split(r"\n(?=\S)", textwrap.dedent(body))]
+        if label == "Args":
+            yield format_definitions(entries)
+        elif label == "Attributes":
+            yield format_table(("Attribute", "Meaning"), ((f"`{names}`", escape_text(text)) for names, text in entries))
+        elif label != "Example":
             yield escape_text(paragraph).replace("Raises:", "**Raises:**", 1)
 
 

@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import re
 import textwrap
 from pathlib import Path
 
@@ -23,6 +24,18 @@ recognizes the settings of Redis up to 8.8 and its modules, and of Valkey up to 
 CONFIG SET cannot change a setting that is marked †, and changes one marked ‡ only if `enable-protected-configs` allows it.
 
 <!-- made by: python -m deploy.manual -->
+"""
+
+_TUNING = re.compile(
+    r"(bf|cf|ts|hash|hll|list|set|zset|stream|lfu|lazyfree|syslog|commandlog|slowlog|latency|auto-aof|cluster-announce)-.*"
+    r"|repl(ica)?-(announce|backlog|diskless|disable|ping).*|search-(?!ties).*|tcp-.*|unixsocket.*"
+)
+"""The settings that the page only names, because they mean what the documentation of Redis or Valkey says."""
+
+_TUNING_SECTION = """
+## Further settings of Redis and Valkey
+
+These are supported too, and `--help-settings` describes them. Their defaults are in parentheses.
 """
 
 _NO_EFFECT_SECTION = """
@@ -73,22 +86,36 @@ def _format_names(setting: AnySetting) -> str:
     return ", ".join(f"`{name}`" for name in (setting.name, *setting.aliases))
 
 
+def _format_marked_names(setting: AnySetting) -> str:
+    """Return the names of `setting`, marked if CONFIG SET cannot always change it."""
+    mark = "†" if setting.immutable else "‡" if setting.protected else ""
+    return _format_names(setting) + mark
+
+
 def _format_row(setting: AnySetting, description: str) -> str:
     """Return the Markdown table row for `setting`. It lists the setting's choices, unless `description` quotes them all."""
-    mark = "†" if setting.immutable else "‡" if setting.protected else ""
     default = "" if setting.name == "dir" else setting.format(setting.default)
     if isinstance(setting, Choice) and not all(f"`{choice}`" in description for choice in setting.choices):
         description += f" Takes {setting.describe_type()}."
-    return f"| {_format_names(setting)}{mark} | {default and f'`{default}`'} | {description} |"
+    return f"| {_format_marked_names(setting)} | {default and f'`{default}`'} | {description} |"
+
+
+def _format_with_default(setting: AnySetting) -> str:
+    """Return the names of `setting` with its mark and its default, if that is not empty."""
+    default = setting.format(setting.default)
+    return _format_marked_names(setting) + (f" ({default})" if default else "")
 
 
 def render_page() -> str:
     """Return the Markdown source of `docs/settings.md`."""
+    tuning = sorted(filter(_TUNING.fullmatch, SUPPORTED))
     lines = [
         _INTRODUCTION,
         "## Supported settings\n",
         "| Name | Default | Description |\n|---|---|---|",
-        *(_format_row(BY_NAME[name], description) for name, description in sorted(SUPPORTED.items())),
+        *(_format_row(BY_NAME[name], description) for name, description in sorted(SUPPORTED.items()) if name not in tuning),
+        _TUNING_SECTION,
+        textwrap.fill(", ".join(_format_with_default(BY_NAME[name]) for name in tuning), 125, break_on_hyphens=False),
         _NO_EFFECT_SECTION,
         textwrap.fill(", ".join(_format_names(BY_NAME[name]) for name in sorted(NO_EFFECT)), 125, break_on_hyphens=False),
         _UNSUPPORTED_SECTION,

@@ -350,7 +350,11 @@ def test_address_claim_is_dropped_if_another_node_answers_the_probe() -> None:
 
 
 def test_member_that_restarts_on_a_new_client_port_gets_only_one_link() -> None:
-    """The member would take a probe for the established link, and discard the messages published on the other."""
+    """Liveness rule: No probe leads to a member's current bus address (`gossip/verification.py`). Otherwise the member
+    takes the probe for the established link, and discards published messages.
+
+    The member would take a probe for the established link, and discard the messages published on the other.
+    """
     cluster, peers = connected_machine()
     peers[C].step(LinkClosed(peers[C].link))
     moved = replace(header(C, 3), port=7777)

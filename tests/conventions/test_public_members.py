@@ -32,7 +32,7 @@ def test_only_headings_attributes_and_the_introduction_document_a_member():
         "## `A`",
         "It has `port`.",
         "```python\n# `example`\n```",
-        "| Argument | Meaning |\n|---|---|\n| `seed` | A seed. |",
+        "- `seed`: A seed.",
         "| Attribute | Meaning |\n|---|---|\n| `low, high` | Limits. |",
         "### `A.run`",
         "It takes `limit`.",

@@ -65,10 +65,10 @@ def list_documented_members(name):
 def find_documented_names(page, heading):
     """Return the names in the section `heading`: those of its subsections, and those that its introduction marks as code.
 
-    Signatures, examples and the table of the constructor's arguments do not count.
+    Signatures, examples and the list of the constructor's arguments do not count.
     """
     text = re.sub(r"```.*?```", "", page, flags=re.DOTALL)
-    text = re.sub(r"^\| Argument \|.*\n(\|.*\n)*", "", text, flags=re.MULTILINE)
+    text = re.sub(r"^- `.*\n", "", text, flags=re.MULTILINE)
     start = re.search(rf"^(#+) {re.escape(heading)}$", text, re.MULTILINE)
     section = re.split(rf"^#{{1,{len(start[1])}}} ", text[start.end() :], maxsplit=1, flags=re.MULTILINE)[0]
     introduction = section.partition("\n#")[0]

@@ -155,12 +155,18 @@ def test_vote_is_saved_before_it_is_sent() -> None:
 
 
 def test_vote_is_denied_if_the_request_names_a_different_primary() -> None:
+    """Safety rule: A vote request must name the primary that the voter knows. Otherwise the wrong primary's lease is
+    checked.
+    """
     granted, line = request_vote(make_voter(), D, primary=C)
     assert not granted and "names a different master" in line
 
 
 def test_vote_is_denied_while_the_primary_may_hold_a_lease_from_this_voter() -> None:
-    """Other nodes' reports can add up to a FAIL while this voter reaches the primary. Found by partition fault run 6."""
+    """Safety rule: No vote within `T` of answering the primary. Otherwise it still serves beside its successor.
+
+    Other nodes' reports can add up to a FAIL while this voter reaches the primary. Found by partition fault run 6.
+    """
     cluster = make_voter()
     failed = cluster.members[B]
     failed.last_pong_sent_ms = NOW - T + 10
@@ -206,6 +212,9 @@ def test_vote_blocks_the_old_primary_until_the_candidate_cannot_have_won() -> No
 
 
 def test_vote_binds_until_its_restarted_candidate_has_given_up_that_election() -> None:
+    """Safety rule: A candidate's report that it no longer stands ends only the votes of epochs that it has reached.
+    Otherwise a message from before the election frees the primary.
+    """
     cluster, answers = make_voter_after_vote()
     epoch = cluster.votes[B].epoch
     deliver_pong(cluster, D, NOW + 1, NOW + 2, current_epoch=epoch - 1, message_flags=MessageFlag.NOT_STANDING)
@@ -227,6 +236,9 @@ def test_ping_left_unanswered_after_a_vote_is_answered_later() -> None:
 
 
 def test_vote_stops_blocking_the_old_primary_after_the_maximum_wait() -> None:
+    """Liveness rule: Without a hidden majority, or once its candidate is forgotten, a vote binds for at most 4 `T` + 5 s.
+    Otherwise a candidate that vanishes blocks its primary.
+    """
     cluster, answers = make_voter_after_vote()
     longest_ms = max_wait_ms(T)
     assert not answers(NOW + longest_ms - 1)
@@ -237,7 +249,11 @@ def test_vote_stops_blocking_the_old_primary_after_the_maximum_wait() -> None:
 
 @pytest.mark.parametrize("known_to_follow", [C, B], ids=["known", "moved unnoticed"])
 def test_promoted_replica_inherits_the_votes_of_its_primary(known_to_follow: NodeId) -> None:
-    """ME replicates B and sees D request votes to replace C, which B may have granted."""
+    """Safety rule: A promoted replica is bound by its primary's votes. Otherwise the old primary serves again
+    beside an unnoticed successor, after the voter fails over.
+
+    ME replicates B and sees D request votes to replace C, which B may have granted.
+    """
     state = make_saved_state(primary(B, 2), primary(C, 3), replica(ME, B, NodeFlag.MYSELF), replica(D, known_to_follow))
     for knows in (False, True):
         cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
@@ -253,7 +269,11 @@ def test_promoted_replica_inherits_the_votes_of_its_primary(known_to_follow: Nod
 
 
 def test_a_vote_binds_across_a_restart() -> None:
-    """Found by fault run 700165."""
+    """Safety rule: A voter does not answer the primary until the outcome of its vote is known, even after a restart.
+    Otherwise the primary serves again after an unnoticed successor.
+
+    Found by fault run 700165.
+    """
     cluster, _ = make_voter_after_vote()
     text = format_nodes_conf(cluster.saved_state())
     again = ClusterMachine.from_saved(parse_nodes_conf(text), SETTINGS, Random(2), now_ms=NOW + 5)
@@ -308,6 +328,9 @@ def test_restarted_voter_assumes_it_just_renewed_every_lease() -> None:
 
 
 def test_only_one_vote_per_epoch_even_after_a_restart() -> None:
+    """Safety rule: A shard has one vote per epoch: a winner does not vote in its own epoch, and a replaced voter's vote
+    lapses. A voter repeats only a vote that it granted itself since it started (`voting.py`). Otherwise two replicas win.
+    """
     cluster = make_voter()
     assert request_vote(cluster, D)[0]
     assert request_vote(cluster, E, new_epoch=False) == (False, f"Failover auth denied to {E} (): already voted for epoch 4")
@@ -319,7 +342,10 @@ def test_only_one_vote_per_epoch_even_after_a_restart() -> None:
 
 
 def test_inherited_vote_is_not_sent_as_a_second_vote_in_its_epoch() -> None:
-    """A promoted voter has inherited a vote for D, and has given its own vote in that epoch to another shard's replica."""
+    """Safety rule: see `test_only_one_vote_per_epoch_even_after_a_restart`.
+
+    A promoted voter has inherited a vote for D, and has given its own vote in that epoch to another shard's replica.
+    """
     cluster = make_voter()
     cluster.votes[B] = Vote(D, 0, 4, NOW + T)
     cluster.current_epoch = cluster.last_vote_epoch = 4
@@ -327,6 +353,9 @@ def test_inherited_vote_is_not_sent_as_a_second_vote_in_its_epoch() -> None:
 
 
 def test_no_second_replica_of_a_primary_gets_a_vote_within_two_timeouts() -> None:
+    """Safety rule: No vote for a second replica of a primary within 2 `T`. Otherwise a winner is replaced before it is
+    known.
+    """
     cluster = make_voter()
     assert request_vote(cluster, D)[0]
     granted, line = request_vote(cluster, E, NOW + 10)
@@ -345,6 +374,7 @@ def test_no_second_replica_of_a_primary_gets_a_vote_within_two_timeouts() -> Non
     ],
 )
 def test_vote_is_denied_for_a_stale_epoch_or_claim(fields: dict[str, object], why: str) -> None:
+    """Safety rule: No vote for an outdated epoch or claim. Otherwise a replica takes slots that have moved."""
     assert request_vote(make_voter(), D, **fields) == (False, f"Failover auth denied to {D} (): {why}")
 
 
@@ -363,7 +393,11 @@ def test_a_primary_that_waits_for_its_replica_votes_for_it() -> None:
 
 
 def test_exactly_one_pong_is_sent_for_each_ping_ignored_while_muted() -> None:
-    """An extra PONG would count as the answer to a later ping, and could renew a lease."""
+    """Compatibility rule: A waiting primary stops answering pings if the replica that is ahead is not a hashslot node.
+    Otherwise that replica never sees a reason to take over.
+
+    An extra PONG would count as the answer to a later ping, and could renew a lease.
+    """
     cluster = three_shard_machine()
     finish(cluster)
     unresponsive, other = InboundPeer(cluster, B), InboundPeer(cluster, C)
@@ -435,6 +469,10 @@ def test_only_replicas_of_failed_primaries_get_votes_unless_forced() -> None:
 
 
 def test_possibly_replaced_primary_does_not_vote_in_other_shards() -> None:
+    """Safety rule: A primary without a majority for 2 `T` does not vote, unless its replicas still follow it. With two
+    primaries, one that it has just voted to replace still counts. Otherwise a shard votes twice, through both its
+    primaries.
+    """
     denial = f"Failover auth denied to {D} (): this node may have been replaced by a failover"
     silent = replica(NodeId("1" * 40), ME)
     assert request_vote(make_voter(silent), D, NOW + 2 * T, alone=True)[0], "the primary may just be busy"
@@ -453,6 +491,7 @@ def test_a_replica_and_a_primary_without_slots_have_no_vote() -> None:
 
 
 def test_vote_is_denied_during_grace_period_if_a_live_sibling_has_a_higher_offset() -> None:
+    """Safety rule: No vote while a live sibling has more data. Otherwise writes that a replica had are lost."""
     cluster = make_voter()
     cluster.members[E].offset = 101
     granted, line = request_vote(cluster, D)
@@ -482,6 +521,9 @@ def test_ineligible_sibling_with_more_data_does_not_block_a_vote(flags: int) -> 
 
 
 def test_silent_sibling_with_more_data_does_not_block_a_vote() -> None:
+    """Liveness rule: The refusal to vote while a sibling has more data ends 2 `T` (at least 3 s) after the failure, and
+    ignores silent or ineligible siblings. Otherwise a better replica that cannot win blocks the shard.
+    """
     cluster = make_voter()
     cluster.members[E].offset = 101
     assert request_vote(cluster, D, NOW + T + 1)[0]
@@ -517,6 +559,9 @@ def due_ms(cluster: ClusterMachine) -> int:
 
 
 def test_best_replica_requests_votes_at_once_when_it_knows_its_siblings_offsets() -> None:
+    """Liveness rule: A replica that knows it ranks first stands at once (`elections.py`). Against a running primary, it
+    must know the offsets of suspected siblings too. Otherwise every failover takes 0.5 to 1 s longer.
+    """
     cluster = make_candidate()
     mark_failed(cluster, B)
     assert not vote_requests(advance_election(cluster, NOW))
@@ -578,6 +623,7 @@ def test_votes_count_once_per_voter_and_only_in_the_election_epoch() -> None:
 
 
 def test_voter_and_its_successor_count_as_one_vote() -> None:
+    """Safety rule: see `test_only_one_vote_per_epoch_even_after_a_restart`."""
     cluster = make_candidate()
     mark_failed(cluster, B)
     mark_failed(cluster, D)
@@ -609,6 +655,9 @@ def test_queued_votes_count_before_a_retry_unless_they_have_expired(late_ms: int
 
 
 def test_vote_request_is_repeated_in_the_same_epoch_unless_it_is_contested() -> None:
+    """Liveness rule: A vote request is repeated in the same epoch, and gets the same vote. Otherwise one lost message
+    delays the failover by a retry.
+    """
     cluster = make_candidate()
     mark_failed(cluster, B)
     mark_failed(cluster, D)
@@ -755,6 +804,7 @@ def test_a_replica_starts_at_exactly_its_paused_primarys_offset() -> None:
 
 
 def test_primary_pauses_only_for_its_own_replica_and_for_a_limited_time() -> None:
+    """Liveness rule: see `test_replica_saves_the_epoch_of_its_election_before_it_asks_for_the_pause`."""
     state = make_saved_state(primary(ME, 1, NodeFlag.MYSELF), primary(B, 2), replica(D, ME), replica(E, B))
     cluster = ClusterMachine.from_saved(state, SETTINGS, Random(1), now_ms=NOW)
     finish(cluster)
@@ -776,6 +826,9 @@ def test_primary_pauses_only_for_its_own_replica_and_for_a_limited_time() -> Non
 
 
 def test_replica_saves_the_epoch_of_its_election_before_it_asks_for_the_pause() -> None:
+    """Liveness rule: The replica saves its election's epoch, and the primary its agreement, before writes are paused
+    (`manual_failover.py`). Otherwise paused clients wait for two more saves.
+    """
     cluster = make_candidate()
     known_epoch = cluster.current_epoch
     assert cluster.operations.failover(FailoverMode.DEFAULT, NOW)[0] == Persist()
@@ -830,6 +883,9 @@ def test_late_report_of_an_earlier_pause_announces_no_offset() -> None:
 
 
 def test_writes_stay_paused_when_another_replica_requests_the_failover() -> None:
+    """Safety rule: Writes stay paused when another replica requests a manual failover. Otherwise the first replica wins
+    without the writes in between.
+    """
     cluster = make_primary_that_has_agreed()
     later_ms = NOW + TICK_MS
     assert PauseWrites(later_ms + 10_000) in cluster.step(Tick(), later_ms)
@@ -872,6 +928,9 @@ def test_primary_suspended_past_the_deadline_asks_its_replica_before_resuming_wr
 
 
 def test_shorter_full_sync_is_refused_only_from_the_synced_primary_and_for_a_limited_time() -> None:
+    """Safety rule: A replica refuses a shorter history from the primary that it followed, if that one makes no decision
+    of its own (`challenges.py`). Otherwise a Redis primary, or one without slots, overwrites it.
+    """
     cluster = make_candidate()
     assert cluster.can_accept_full_sync(0), "it was never in sync"
     cluster.set_offset(100, NOW, ReplicationLinkState(True, NOW))
@@ -889,6 +948,9 @@ def test_shorter_full_sync_is_refused_only_from_the_synced_primary_and_for_a_lim
 
 @pytest.mark.parametrize("gives_in", [True, False])
 def test_winner_serves_only_after_the_restarted_primary_steps_down_or_its_lease_expires(gives_in: bool) -> None:
+    """Safety rule: The successor of a restarted primary waits until it steps down or its lease ends (`succession.py`).
+    Otherwise both serve.
+    """
     cluster = make_candidate(require_full_coverage=False)
     cluster.set_offset(100, NOW, ReplicationLinkState(True, NOW))
     cluster.set_offset(100, NOW, ReplicationLinkState(False, NOW))

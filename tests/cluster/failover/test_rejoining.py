@@ -41,5 +41,9 @@ def test_restarted_primary_serves_after_two_rounds_with_the_same_offset() -> Non
 
 
 def test_restarted_primary_yields_to_a_replica_whose_offset_still_rises() -> None:
-    """The replica is still reading what the primary sent before it crashed."""
+    """Safety rule: Before a restarted primary ends its delay, all members must have answered, and then a majority and its
+    replicas again, with unchanged offsets. Otherwise it misses the last writes that a replica is still reading.
+
+    The replica is still reading what the primary sent before it crashed.
+    """
     assert not restart_and_answer([OFFSET - 2, OFFSET - 1, OFFSET + 1, OFFSET + 1])

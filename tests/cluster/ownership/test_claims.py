@@ -149,6 +149,9 @@ def take_slot_that_c_has_given_up(fake: FakeCluster) -> None:
 
 @BOTH_KINDS
 def test_outdated_update_does_not_return_a_slot_that_its_owner_has_given_up(redis):
+    """Safety rule: An UPDATE without a new epoch moves no slot while its subject can be asked (`claims.py`). Otherwise
+    DELSLOTS and ADDSLOTS are undone, or leave the slot without an owner.
+    """
     fake = FakeCluster(redis=redis)
     take_slot_that_c_has_given_up(fake)
     fake[B].send_update(C, 3, SLOTS[C])
@@ -158,6 +161,9 @@ def test_outdated_update_does_not_return_a_slot_that_its_owner_has_given_up(redi
 
 
 def test_update_without_a_new_epoch_makes_this_node_ask_the_owner():
+    """Liveness rule: The receiver of an UPDATE without a new epoch pings the subject, and believes the UPDATE if the
+    subject is suspected. Otherwise two owners remain while they cannot reach each other.
+    """
     fake = FakeCluster()
     effects = fake[B].send_update(C, 3, [MINE, *SLOTS[C]])
     assert fake.cluster.members[C].link.id in [effect.link for effect in effects_of_type(effects, SendMessage)]
@@ -166,6 +172,7 @@ def test_update_without_a_new_epoch_makes_this_node_ask_the_owner():
 
 
 def test_update_without_a_new_epoch_is_believed_if_the_owner_does_not_answer():
+    """Liveness rule: see `test_update_without_a_new_epoch_makes_this_node_ask_the_owner`."""
     fake = FakeCluster()
     fake.run(2 * fake.cluster.settings.node_timeout_ms, silent=[C])
     fake[B].send_update(C, 3, [MINE, *SLOTS[C]])
@@ -188,7 +195,11 @@ def test_update_omits_slots_that_the_owner_has_stopped_claiming(redis):
 
 @BOTH_KINDS
 def test_update_does_not_repeat_old_slots_under_an_epoch_from_another_update(redis):
-    """As above, but B has been elected in another shard, and this node hears of that from a third node."""
+    """Safety rule: An UPDATE names a slot only under an epoch in which its owner has claimed it (`claims.py`). Otherwise
+    a node that was elected in another shard seems to outbid the primary of its old one, which drops its keys.
+
+    As above, but B has been elected in another shard, and this node hears of that from a third node.
+    """
     fake = FakeCluster(redis=redis)
     fake[D].send_update(B, 9, [OTHERS])
     assert list_updates(fake[C].answer())[:1] == [(B, 9, [OTHERS])]
@@ -309,6 +320,9 @@ def test_replica_that_has_missed_its_primarys_epoch_is_sent_an_update(redis):
 
 @pytest.mark.parametrize("redis", [(), (C,)], ids=["numbered", "redis"])
 def test_target_takes_a_new_epoch_unless_it_has_the_highest(redis):
+    """Compatibility rule: A primary that receives slots takes the highest config epoch (`handovers.py`). Otherwise Redis
+    nodes keep the old owner, and a client's scan misses the moved keys.
+    """
     fake = after_handover(redis=redis)
     assert (epoch := fake.cluster.myself.config_epoch) > 3
     fake[B].learn(Record(THEIRS + 1, THEIRS + 1, 2, ME)).answer()
@@ -316,6 +330,7 @@ def test_target_takes_a_new_epoch_unless_it_has_the_highest(redis):
 
 
 def test_target_that_may_have_been_replaced_takes_its_epoch_later():
+    """Compatibility rule: see `test_target_takes_a_new_epoch_unless_it_has_the_highest`."""
     fake = FakeCluster()
     fake.restart()
     fake[B].learn(RECEIVED).answer()

@@ -318,6 +318,7 @@ def test_aborted_import_removes_its_keys_before_it_ends(stage: Stage, event: Eve
 
 @pytest.mark.parametrize("behind", ["the snapshot", "the last writes"])
 def test_migration_fails_cleanly_while_a_replica_of_the_target_is_behind(behind: str) -> None:
+    """Safety rule: see `test_import_waits_for_a_replaced_primary_until_it_is_too_old_to_be_elected`."""
     job = import_at(Stage.RECEIVING_SNAPSHOT if behind == "the snapshot" else Stage.WAITING_FOR_PAUSED)
     receive(job, SyncSlotsMessage.SNAPSHOT_EOF if behind == "the snapshot" else SyncSlotsMessage.PAUSED)
     effects = step(job, OwnershipStatus(SOURCE))

@@ -17,7 +17,7 @@ def test_page_is_up_to_date(path):
 def test_connection_options_are_listed_once_and_linked_from_the_commands_that_take_them():
     page = (DOCS / "reference/command-line.md").read_text(encoding="utf-8")
     sections = dict(section.split("\n", 1) for section in page.split("## ")[1:])
-    assert [name for name, text in sections.items() if "| `--askpass` |" in text] == ["Connection options"]
+    assert [name for name, text in sections.items() if "- `--askpass`:" in text] == ["Connection options"]
     assert "(#connection-options)" in sections["hashslot cluster check"]
     assert "(#connection-options)" not in sections["hashslot status"]
     assert "--password" in sections["hashslot status"]
@@ -32,15 +32,17 @@ def test_differences_name_existing_commands():
 @pytest.mark.parametrize(
     ("command", "since"),
     [
-        ("GET key", "1.0"),
-        ("CLUSTER SHARDS", "7.0"),
-        ("JSON.TOGGLE key path", "8.0"),
-        ("DELIFEQ key value", "Not in Redis; Valkey 9.0"),
+        ("GET", ""),
+        ("CLUSTER SHARDS", "Redis 7.0"),
+        ("JSON.TOGGLE", "Redis 8.0"),
+        ("DELIFEQ", "Only Valkey 9.0"),
         ("DISCARDED LIST", "Not in Redis"),
     ],
 )
 def test_command_is_listed_with_its_first_version(command, since):
-    assert f"| `{command}` | {since} |" in (DOCS / "reference/commands.md").read_text(encoding="utf-8")
+    lines = (DOCS / "reference/commands.md").read_text(encoding="utf-8").splitlines()
+    paragraphs = (line.removeprefix("*").rpartition(":* ") for line in lines)
+    assert [label for label, _, names in paragraphs if command in names.split(", ")] == [since]
 
 
 def test_text_is_not_taken_for_markup():
@@ -48,7 +50,9 @@ def test_text_is_not_taken_for_markup():
     assert format_code("[NX | XX] *") == r"<code>[NX &#124; XX] \*</code>"
 
 
-def test_docstring_sections_become_a_table_and_an_example():
-    docstring = "Do it.\n\nArgs:\n    a, b: One\n        line: more.\n\nExample:\n    f(1)\n\n    f(2)"
-    table = "| Argument | Meaning |\n|---|---|\n| `a, b` | One line: more. |"
-    assert list(convert_docstring(docstring)) == ["Do it.", table, "```python\nf(1)\n\nf(2)\n```"]
+def test_docstring_sections_become_a_list_and_a_table_without_the_example():
+    docstring = (
+        "Do it.\n\nArgs:\n    a, b: One\n        line: more.\n\nAttributes:\n    c: C.\n\nExample:\n    f(1)\n\n    f(2)"
+    )
+    table = "| Attribute | Meaning |\n|---|---|\n| `c` | C. |"
+    assert list(convert_docstring(docstring)) == ["Do it.", "- `a, b`: One line: more.", table]

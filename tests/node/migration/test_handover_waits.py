@@ -226,6 +226,9 @@ ENDINGS = pytest.mark.parametrize(
 
 @ENDINGS
 def test_synchronous_source_ends_a_migration_only_after_its_target(ending):
+    """Safety rule: A synchronous source ends a key-by-key migration only after its target (`setslot.py`). Otherwise both
+    nodes accept writes.
+    """
     world = start_shards("yes")
     open_slot(world)
     world.query(B, "ACL", "SETUSER", "default", "-cluster|setslot")

@@ -29,6 +29,9 @@ def has_saved_mark(world, node_id):
 
 @pytest.mark.parametrize("settings", [{"appendonly": "yes"}, {"sync_eligible": "yes"}], ids=str)
 def test_mark_is_saved_at_once_with_the_aof_and_in_synchronous_mode(settings):
+    """Safety rule: No file has keys that go with a mark which nodes.conf lacks (`pacing.py`). Otherwise a restarted
+    target discards the keys that it has imported.
+    """
     world = start_import(**settings)
     assert has_saved_mark(world, ME) and has_saved_mark(world, D)
 
@@ -36,6 +39,7 @@ def test_mark_is_saved_at_once_with_the_aof_and_in_synchronous_mode(settings):
 @pytest.mark.parametrize("node_id", [ME, D], ids=["primary", "replica"])
 @pytest.mark.parametrize("request_", ["SAVE", "BGSAVE", "CONFIG SET appendonly yes", "PING"])
 def test_mark_is_saved_before_any_keys_and_otherwise_within_a_second(request_, node_id):
+    """Safety rule: see `test_mark_is_saved_at_once_with_the_aof_and_in_synchronous_mode`."""
     world = start_import()
     assert not has_saved_mark(world, node_id)
     world.send(node_id, request_)

@@ -40,6 +40,13 @@ def start_with_replaced_primary():
 
 
 def test_import_waits_for_a_replaced_primary_until_it_is_too_old_to_be_elected():
+    """Safety rule: The target requests the grant once its replicas have the keys, and have fsynced them if they are
+    hashslot nodes (`migration.py`). Every node of the shard that could return and be elected counts as a replica. One
+    that is flagged as FAIL counts for the validity of its data after that flag, and for twice as long after its last
+    request on a replication link. That assumes that at most one batch of the stream arrives after the last
+    acknowledgement that returns. A proxy that forwards in only one direction breaks this assumption. Otherwise the slots
+    are lost with the target.
+    """
     shards, slot = start_with_replaced_primary(), key_slot(b"a")
     for owner in (C, D):
         shards.query(C, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", D)
@@ -49,6 +56,9 @@ def test_import_waits_for_a_replaced_primary_until_it_is_too_old_to_be_elected()
 
 @pytest.mark.parametrize("absence_ms", [0, TOO_OLD_MS])
 def test_replaced_primary_succeeds_its_successor_only_while_its_data_is_recent(absence_ms):
+    """Safety rule: The data of a replaced primary is as old as its last confirmation by a majority (`elections.py`).
+    Otherwise after any absence it is elected, without the slots that its shard has imported meanwhile.
+    """
     shards = start_with_replaced_primary()
     shards.advance(absence_ms)
     partition(shards, D)
@@ -112,6 +122,10 @@ def import_into_successor(shards, delay_ms):
 
 @pytest.mark.parametrize("is_with_primary", [False, True])
 def test_replica_that_missed_a_failover_is_not_elected_without_a_later_import(is_with_primary):
+    """Safety rule: A replica's data keeps its age when the replica follows a new primary, and is no newer than its last
+    answer from a majority (`roles.py`). Otherwise after any absence it is elected, without the slots that its shard has
+    imported meanwhile, for a replica that has missed a failover.
+    """
     shards = start_with_two_replicas("2")
     if is_with_primary:
         partition(shards, ME, E)
@@ -145,6 +159,10 @@ def test_import_does_not_wait_for_a_redis_primary_that_has_kept_the_shard_id():
 
 
 def test_answers_that_precede_the_news_of_a_failover_do_not_refresh_old_data(monkeypatch):
+    """Safety rule: The data of a node that follows a successor is no newer than the successor's last answer that named
+    the same primary (`roles.py`). Otherwise the PONGs of Redis voters, which precede their UPDATEs, make old data count
+    as recent.
+    """
     # Like Redis, the voters send UPDATEs only on the links that they have opened, after their PONGs.
     monkeypatch.setattr(claims, "correct_unverified_claim", Mock())
     shards = start_with_two_replicas("2")
@@ -190,6 +208,7 @@ def restart_replica_that_stays_flagged():
 
 @pytest.mark.parametrize("link", ["silent", "closed"])
 def test_import_waits_for_a_replica_that_failed_long_ago_until_its_last_contact_is_too_old(link):
+    """Safety rule: see `test_import_waits_for_a_replaced_primary_until_it_is_too_old_to_be_elected`."""
     shards, replica = restart_replica_that_stays_flagged()
     shards.until(lambda: replica.info("master_link_status") == "up")
     if link == "closed":
@@ -218,6 +237,7 @@ def test_snapshot_that_a_suspended_replica_loads_is_as_old_as_its_sync():
 
 @pytest.mark.parametrize("is_link_closed", [False, True])
 def test_import_waits_while_late_input_could_make_a_partitioned_replica_electable(is_link_closed):
+    """Safety rule: see `test_import_waits_for_a_replaced_primary_until_it_is_too_old_to_be_elected`."""
     shards = Shards(cluster_replica_validity_factor="6", repl_ping_replica_period="1")
     shards.advance(3000)
     shards.query(C, "SET", "a", 1)
@@ -268,6 +288,10 @@ def test_restarted_replica_is_elected_right_after_a_full_sync_during_which_its_p
 
 @pytest.mark.parametrize("stand_in", ["no member", "never fails over"])
 def test_other_link_does_not_stand_in_for_a_replica_that_announces_another_address(stand_in):
+    """Safety rule: Each node of the target's shard that could be elected acknowledges on its own link, which its node ID
+    or else its address identifies. Links with neither are only counted, for reachable replicas (`import_durability.py`).
+    Otherwise a replication client that cannot be elected stands in for a missing replica.
+    """
     shards = Shards(replica_announce_ip="10.1.1.1")
     shards.advance(3000)
     if stand_in == "no member":

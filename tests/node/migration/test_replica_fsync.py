@@ -32,6 +32,7 @@ def assert_import_awaits_replica_fsync(shards):
 
 @pytest.mark.parametrize("is_synchronous", ["no", "yes"])
 def test_target_takes_the_slots_only_after_its_replica_has_fsynced(is_synchronous):
+    """Safety rule: see `test_import_waits_for_a_replaced_primary_until_it_is_too_old_to_be_elected`."""
     assert_import_awaits_replica_fsync(start_shards(sync_eligible=is_synchronous))
 
 

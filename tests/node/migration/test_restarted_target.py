@@ -63,7 +63,11 @@ def test_import_that_was_never_ended_spares_keys_that_arrive_one_by_one():
 
 
 def test_import_that_only_nodes_conf_remembers_ends_when_the_target_returns_as_a_replica():
-    """A power loss has taken the start of the import from the AOF, and the target's successor never received it."""
+    """Safety rule: A replica whose nodes.conf lists an import that its AOF has not begun asks for a full sync
+    (`jobs.py`). Otherwise its primary never ends that import, and a later failover deletes the slot's keys.
+
+    A power loss has taken the start of the import from the AOF, and the target's successor never received it.
+    """
     shards = start_shards()
     shards.advance(500)
     target = shards.nodes[ME].node

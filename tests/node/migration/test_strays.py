@@ -79,6 +79,10 @@ def override(world: Shards, slot: int, source: NodeId, target: NodeId) -> None:
 @pytest.mark.parametrize("sync", ["no", "yes"])
 @pytest.mark.parametrize("move", [move_atomically, move_key_by_key, hand_over_unopened, override])
 def test_replica_that_missed_a_move_on_the_bus_keeps_its_keys_through_a_promotion_and_a_restart(move, sync: str) -> None:
+    """Safety rule: A primary puts its new slots into the replication stream, ahead of the writes to them
+    (`node/migration/stream_claims.py`). Otherwise a replica that has missed the move on the bus discards the slot's keys
+    as strays.
+    """
     world = start_shards(sync_eligible=sync)
     silence_bus(world, D)
     move(world, FOREIGN_SLOT, C, ME)
@@ -96,6 +100,7 @@ def test_replica_that_missed_a_move_on_the_bus_keeps_its_keys_through_a_promotio
 
 @pytest.mark.parametrize("move", [move_atomically, move_key_by_key, hand_over_unopened, override])
 def test_replica_saves_a_new_slot_before_its_aof_has_keys_that_no_mark_accounts_for(move) -> None:
+    """Safety rule: see `test_replica_that_missed_a_move_on_the_bus_keeps_its_keys_through_a_promotion_and_a_restart`."""
     world = start_shards()
     move(world, FOREIGN_SLOT, C, ME)
     until_owner(world, ME, FOREIGN_SLOT, ME)
@@ -141,6 +146,9 @@ def test_lagging_replica_does_not_take_back_a_slot_that_has_moved_on() -> None:
 def test_deleted_keys_do_not_return_with_their_slot_to_a_replica_that_restarted_and_was_promoted(
     sync: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """Safety rule: A node discards its strays at startup and when it is promoted (`node/migration/slot_cleaner.py`).
+    Otherwise deleted keys return with their slot.
+    """
     world = start_shards(sync_eligible=sync)
     world.pipeline(ME, "MSET {b}1 old {b}2 old")
     monkeypatch.setattr(slot_cleaner, "_KEYS_PER_SLICE", 0)
@@ -238,6 +246,9 @@ def fail_over_right_after_a_full_sync(world: Shards) -> None:
 
 @pytest.mark.parametrize("load", ["disabled", "swapdb"])
 def test_replica_that_is_promoted_right_after_a_full_sync_continues_an_import(load: str) -> None:
+    """Safety rule: The snapshot of a full sync has the marks, imports and claim that account for its keys
+    (`node/migration/snapshot_slots.py`). Otherwise a replica that is promoted right after it discards the imported keys.
+    """
     world = start_shards(enable_debug_command="yes", repl_diskless_load=load)
     world.query(ME, "CLUSTER", "SETSLOT", FOREIGN_SLOT, "IMPORTING", C)
     world.query(C, "CLUSTER", "SETSLOT", FOREIGN_SLOT, "MIGRATING", ME)
@@ -263,6 +274,9 @@ def test_malformed_slots_in_a_snapshot_are_ignored(value: bytes) -> None:
 
 
 def test_synchronous_source_returns_a_slot_only_when_the_old_keys_have_left_all_replicas(monkeypatch) -> None:
+    """Safety rule: A synchronous owner has its target open a slot that has moved before (`setslot.py`). Otherwise a
+    lagging replica of the target is promoted with the slot's old keys.
+    """
     world = start_shards(sync_eligible="yes")
     export_without_deleting(world, monkeypatch)
     world.query(D, "CLIENT", "PAUSE", 300)
@@ -274,6 +288,7 @@ def test_synchronous_source_returns_a_slot_only_when_the_old_keys_have_left_all_
 
 
 def test_synchronous_source_keeps_a_slot_that_its_former_owner_cannot_open(monkeypatch) -> None:
+    """Safety rule: see `test_synchronous_source_returns_a_slot_only_when_the_old_keys_have_left_all_replicas`."""
     world = start_shards(sync_eligible="yes")
     export_without_deleting(world, monkeypatch)
     kill(world, ME)
@@ -395,6 +410,9 @@ def test_slot_is_not_handed_over_during_a_slow_script(
 def test_deleted_keys_do_not_return_if_their_former_owner_crashes_as_it_opens_the_slot(
     owner: NodeId, key: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """Safety rule: A synchronous primary marks a slot that has moved before as importing only when its in-sync set has
+    stored the deletion of the old keys (`setslot.py`). Otherwise after a crash, it takes the old keys for imported ones.
+    """
     world, slot = start_shards(sync_eligible="yes"), key_slot(key.encode())
     world.pipeline(owner, f"SET {key} old")
     monkeypatch.setattr(slot_cleaner, "_KEYS_PER_SLICE", 0)
@@ -475,6 +493,7 @@ def test_slot_is_opened_in_a_transaction_only_when_the_deletion_of_its_old_keys_
 def test_deleted_keys_do_not_return_if_a_whole_shard_crashes_as_it_opens_their_slot(
     survivor: NodeId, tries_transaction: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """Safety rule: see `test_deleted_keys_do_not_return_if_their_former_owner_crashes_as_it_opens_the_slot`."""
     world = start_shards(sync_eligible="yes")
     export_without_deleting(world, monkeypatch)
     delay_disk(world, survivor, 0.2)
@@ -519,6 +538,9 @@ def test_keys_of_an_unassigned_slot_that_was_not_handed_over_survive_a_restart()
 @pytest.mark.parametrize("knows_epoch", [False, True])
 @pytest.mark.parametrize("is_fenced", [False, True])
 def test_first_slot_does_not_go_to_a_replaced_primary_with_a_higher_epoch(is_fenced: bool, knows_epoch: bool) -> None:
+    """Safety rule: Of two primaries without slots, the one with the shard's latest sync epoch receives its slots
+    (`cluster/core.py`). Otherwise a replaced primary with a higher config epoch gets the first slot, without its keys.
+    """
     world = start_shards(sync_eligible="yes", enable_rehearse_command="yes")
     world.query(D, "CLUSTER", "REPLICATE", E)
     world.advance(5000)

@@ -55,6 +55,9 @@ def test_postponed_mark_replaces_the_earlier_one(world: Shards) -> None:
 
 
 def test_replica_that_is_promoted_before_it_knows_the_target_continues_the_migration(world: Shards) -> None:
+    """Liveness rule: A replica postpones a mark that names an unknown node (`setslot.py`). Otherwise after a promotion,
+    it cannot continue the migration.
+    """
     world.query(ME, "CLUSTER", "SETSLOT", OWN, "MIGRATING", C)
     world.query(D, "CLUSTER", "FAILOVER", "TAKEOVER")
     introduce(world)

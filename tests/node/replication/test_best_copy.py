@@ -44,6 +44,9 @@ def assert_shard_keeps(shards, node_ids, *values) -> None:
 
 
 def test_replica_that_is_loading_a_full_sync_replaces_a_primary_with_an_older_snapshot(monkeypatch):
+    """Safety rule: A restarted primary waits for a node that is loading, and for a replica that only other nodes know.
+    Otherwise it overwrites a copy that it has never compared.
+    """
     shards = start_shards()
     shards.pipeline(ME, "SAVE")
     write(shards, ME, "new")
@@ -61,6 +64,9 @@ def test_replica_that_is_loading_a_full_sync_replaces_a_primary_with_an_older_sn
 
 @pytest.mark.parametrize("load_s", [0, 5 * TIMEOUT_MS / 1000])
 def test_restarted_replica_replaces_a_failed_primary_if_it_outranks_an_electable_sibling(monkeypatch, load_s):
+    """Safety rule: A copy that outranks an electable copy is electable (`elections.py`). Otherwise a stale replica
+    overwrites a sibling that has restarted.
+    """
     shards = start_shards(appendonly="yes")
     add_replica(shards, E, ME)
     shards.nodes[E].loop.suspend()
@@ -77,6 +83,10 @@ def test_restarted_replica_replaces_a_failed_primary_if_it_outranks_an_electable
 @in_both_modes
 @pytest.mark.parametrize("former_primary", [ME, B], ids=["same shard", "another shard"])
 def test_node_whose_directory_predates_its_promotion_gives_way_to_its_replica(mode, former_primary):
+    """Safety rule: A node whose nodes.conf is older than the cluster's record of it is not believed, and takes its role
+    from a majority (`inquiry.py`). Otherwise two nodes replicate each other, or a shard follows a restored node into
+    another.
+    """
     shards = start_shards(appendonly="yes", **mode)
     add_replica(shards, E, former_primary)
     old_directory = copy_directory(shards, E)
@@ -92,6 +102,7 @@ def test_node_whose_directory_predates_its_promotion_gives_way_to_its_replica(mo
 
 @in_both_modes
 def test_restored_primary_waits_for_a_replica_that_only_the_other_nodes_know(mode):
+    """Safety rule: see `test_replica_that_is_loading_a_full_sync_replaces_a_primary_with_an_older_snapshot`."""
     shards = Shards(appendonly="yes", cluster_node_timeout="5000", **mode)
     shards.advance(6000)
     shards.pipeline(D, "CLUSTER REPLICATE NO ONE")
@@ -122,6 +133,7 @@ def test_restored_primary_waits_for_a_replica_that_only_the_other_nodes_know(mod
 
 @in_both_modes
 def test_restored_primary_waits_for_a_replica_that_is_loading_its_files(monkeypatch, mode):
+    """Safety rule: see `test_replica_that_is_loading_a_full_sync_replaces_a_primary_with_an_older_snapshot`."""
     shards = start_shards(appendonly="yes", **mode)
     old_directory = copy_directory(shards, ME)
     write(shards, ME, "new")

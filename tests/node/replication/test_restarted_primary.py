@@ -31,6 +31,7 @@ def test_keys_of_lost_slots_are_only_hidden_while_a_replica_may_be_ahead(tmp_pat
 
 
 def test_nothing_is_expired_evicted_or_written_while_a_replica_may_be_ahead(tmp_path):
+    """Safety rule: see `test_restarted_primary_keeps_its_slots_and_its_epoch_and_is_not_copied_until_it_is_confirmed`."""
     old, new = (Harness(clustered=True, settings={"dir": str(tmp_path)}) for _ in range(2))
     old.run("SET", "k", 1, "PX", 10)
     old.run("SAVE")

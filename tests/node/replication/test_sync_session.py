@@ -178,6 +178,9 @@ def test_continue_without_a_replid_is_accepted() -> None:
     ],
 )
 def test_psync_is_sent_only_to_the_expected_cluster_node(reply: bytes, is_primary: bool) -> None:
+    """Safety rule: A replica sends PSYNC only after CLUSTER MYID has returned its primary's ID
+    (`node/replication/sync_session.py`). Otherwise it copies another shard's data from a reused address.
+    """
     session = SyncSession(HandshakeInfo(port=7001, primary_id=ID))
     events = session.feed(b"+PONG\r\n")
     for byte in b"+OK\r\n" * 3 + reply:

@@ -69,6 +69,10 @@ def shards(monkeypatch):
 
 @pytest.mark.parametrize("earlier_writes", [0, 10])
 def test_write_waits_less_than_a_second_for_a_paused_replica(shards, earlier_writes):
+    """Liveness rule: A closed link, or a write that is unacknowledged for 0.7 s, starts a replica's removal. One that
+    stalls repeatedly must keep up for longer before it joins again (`replica_lag.py`). Otherwise clients time out, and
+    repeat writes that have run.
+    """
     for _ in range(earlier_writes):
         shards.pipeline(ME, f"SET {KEY} 1")
         shards.advance(330)
@@ -80,6 +84,7 @@ def test_write_waits_less_than_a_second_for_a_paused_replica(shards, earlier_wri
 
 
 def test_replica_that_is_slow_again_and_again_stays_out_until_it_keeps_up(shards):
+    """Liveness rule: see `test_write_waits_less_than_a_second_for_a_paused_replica`."""
     waits_ms = []
     for _ in range(12):
         shards.nodes[D].loop.suspend()
@@ -124,6 +129,10 @@ def assert_takes_over(shards, node_id) -> None:
 
 
 def test_replica_that_was_paused_without_a_write_takes_over(shards):
+    """Liveness rule: A member stays electable until the primary has something to commit without it. That also holds for
+    the members of an earlier primary's set (`inheritance.py`). Otherwise the shard stops although a complete copy is
+    running.
+    """
     shards.nodes[D].loop.suspend()
     shards.advance(2 * TIMEOUT_MS)
     reply, waited_ms = shards.time_request(ME, "DBSIZE")
@@ -134,6 +143,7 @@ def test_replica_that_was_paused_without_a_write_takes_over(shards):
 
 
 def test_replica_takes_over_from_a_primary_that_crashes_again_as_soon_as_it_serves(shards):
+    """Liveness rule: see `test_replica_that_was_paused_without_a_write_takes_over`."""
     shards.kill(ME)
     shards.start_again(ME)
     shards.until(lambda: shards.serves(ME))
@@ -142,6 +152,7 @@ def test_replica_takes_over_from_a_primary_that_crashes_again_as_soon_as_it_serv
 
 
 def test_former_primary_takes_over_from_a_successor_that_dies_as_soon_as_it_serves(shards):
+    """Liveness rule: see `test_replica_that_was_paused_without_a_write_takes_over`."""
     shards.pipeline(D, "CLUSTER FAILOVER")
     shards.until(lambda: shards.serves(D))
     shards.kill(D)
@@ -177,6 +188,9 @@ def test_first_write_after_a_planned_failover_has_two_copies(shards):
 
 
 def test_primary_with_a_full_disk_hands_over_and_rejoins_when_there_is_room(shards):
+    """Liveness rule: A member of an in-sync set replaces a primary that cannot write its files, if it can, and so can a
+    majority (`isolated_primary.py`). Otherwise one full disk stops the shard's writes.
+    """
     shards.fill_disks(ME)
     reply, waited_ms = shards.time_request(ME, f"SET {OTHER_KEY} 2")
     assert reply.startswith("-UNCOMMITTED") and waited_ms < 2000
@@ -188,6 +202,7 @@ def test_primary_with_a_full_disk_hands_over_and_rejoins_when_there_is_room(shar
 
 
 def test_cluster_on_one_full_disk_keeps_its_roles_and_recovers_when_there_is_room(shards):
+    """Liveness rule: see `test_primary_with_a_full_disk_hands_over_and_rejoins_when_there_is_room`."""
     shards.fill_disks(ME, B, C, D, E)
     assert shards.pipeline(ME, f"SET {OTHER_KEY} 2")[0].startswith("-UNCOMMITTED")
     shards.advance(3 * TIMEOUT_MS)
@@ -200,6 +215,9 @@ def test_cluster_on_one_full_disk_keeps_its_roles_and_recovers_when_there_is_roo
 
 
 def test_voter_that_cannot_save_serves_reads_and_promises_nothing(shards):
+    """Safety rule: A node that cannot save reveals only saved state, and commits nothing (`abstention.py`). Otherwise a
+    restarted node votes twice, breaks a promise, or believes an old claim.
+    """
     assert shards.pipeline(B, "SET c 1") == [b"OK"]
     shards.fill_disks(B, C)
     shards.kill(D)
@@ -223,6 +241,7 @@ def test_voter_that_cannot_save_elects_no_replica(shards):
 
 
 def test_node_that_cannot_save_its_promotion_neither_announces_nor_serves_it(shards):
+    """Safety rule: see `test_voter_that_cannot_save_serves_reads_and_promises_nothing`."""
     shards.fill_disks(D)
     assert "No space left on device" in shards.pipeline(D, "CLUSTER FAILOVER TAKEOVER")[0]
     shards.advance(3000)

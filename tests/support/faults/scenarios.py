@@ -20,7 +20,7 @@ from tests.support.processes.cluster import NODES, PRIMARIES, WAIT_S, key_in_sha
 from tests.support.processes.polling import until
 
 SCENARIOS: dict[str, FaultScenario] = {}
-"""The rows of the table in docs/durability.md."""
+"""The scenarios with an AOF. docs/durability.md shows the results of some."""
 SCENARIOS_WITHOUT_AOF: dict[str, FaultScenario] = {}
 
 _BULK_MEGABYTES = 20

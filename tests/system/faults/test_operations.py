@@ -50,7 +50,13 @@ def find_roles(nodes):
 
 
 def test_replica_that_was_paused_for_longer_than_its_validity_does_not_take_over(tmp_path):
-    """Its primary no longer waits for it, for example to finish a migration. What it reads on resuming is old."""
+    """Safety rule: What a replica reads after a stall does not count as contact with its primary (`data_age.py`). A
+    replica that has restarted, or whose data is too old for an election, must first reach the offset that its primary has
+    last reported on the bus when their link is up again. A full sync is enough too, unless it began too long ago.
+    Otherwise it is elected although its primary no longer waited for it.
+
+    Its primary no longer waits for it, for example to finish a migration. What it reads on resuming is old.
+    """
     with create_cluster(tmp_path, {"cluster-replica-validity-factor": 1, "repl-ping-replica-period": 1}) as nodes:
         primary, replica = find_roles(nodes)
         nodes.signal(replica, signal.SIGSTOP)

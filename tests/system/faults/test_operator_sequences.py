@@ -111,6 +111,7 @@ def shorten_aof(nodes, path, method):
     ],
 )
 def test_shortened_aof_does_not_overwrite_the_intact_copy(tmp_path, mode, damaged, method):
+    """Safety rule: see `test_primary_with_incomplete_files_waits_for_its_shard`."""
     intact = REPLICA if damaged == PRIMARY else PRIMARY
     with create_cluster(tmp_path, mode) as nodes:
         nodes.execute(damaged, "SAVE")
@@ -162,6 +163,7 @@ def test_only_surviving_shard_is_repaired(tmp_path, tool, has_restarted):
 
 @pytest.mark.parametrize("shards", [1, 3])
 def test_mode_starts_again_after_the_primaries_were_replaced_while_it_was_off(tmp_path, shards):
+    """Safety rule: see `test_replica_that_has_missed_the_end_of_the_mode_is_not_elected_with_its_old_data`."""
     with create_cluster(tmp_path, shards=shards) as nodes:
         configure(nodes, "sync-eligible", "no")
         until(lambda: not any("sync_state" in nodes.info(key) for key in nodes.all), "off")
@@ -225,6 +227,9 @@ def test_forgotten_primary_serves_no_stale_read(tmp_path):
 
 
 def test_replica_shows_no_value_that_its_primary_could_not_store(tmp_path):
+    """Safety rule: The committed offset that a primary announces is on its own disk. Otherwise a value that was read on a
+    replica is lost.
+    """
     with create_cluster(tmp_path) as nodes:
         nodes.execute(PRIMARY, "SET", KEY, "old")
         pid, unlimited = nodes.nodes[PRIMARY].process.pid, resource.RLIM_INFINITY

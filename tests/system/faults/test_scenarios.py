@@ -30,6 +30,10 @@ def test_cluster_recovers_by_itself_and_keeps_the_writes_that_its_mode_promises(
 
 @pytest.mark.parametrize("name", SCENARIOS_WITHOUT_AOF)
 def test_cluster_without_an_aof_recovers_by_itself_and_keeps_its_writes(name, tmp_path):
+    """Safety rule: Replies wait up to 0.5 s until the stream is in the replicas' sockets
+    (`node/replies/held_replies.py`), and a replica reads all that a dead primary sent (`node/net/peers/unread.py`).
+    Otherwise `kill -9` loses the last writes.
+    """
     scenario = SCENARIOS_WITHOUT_AOF[name]
     check_requirements(scenario)
     outcome = run_trial(scenario, MODES["async"], tmp_path, TIMEOUT_MS)

@@ -51,7 +51,11 @@ def test_writes_survive_when_the_node_with_older_data_restarts_first(stale, owne
 
 
 def test_snapshot_from_a_longer_history_does_not_outrank_the_replica_after_a_restart(tmp_path):
-    """A node saves at a high offset, joins a shard with a low one, and restarts as its primary."""
+    """Safety rule: Without an AOF, a full sync that lowers a node's offset replaces its RDB file. Otherwise the node
+    restarts from a file of another history, seems to be ahead, and overwrites its replicas.
+
+    A node saves at a high offset, joins a shard with a low one, and restarts as its primary.
+    """
     mover, primary, key = 3, 1, tag_of(1)
     with ProcessCluster(tmp_path, formed_by="files", timeout_ms=1000) as nodes:
         until(lambda: nodes.execute(0, "SET", tag_of(0), "x" * 100_000), "written")

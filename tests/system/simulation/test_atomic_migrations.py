@@ -77,6 +77,9 @@ def read_when_served(world, node_id):
 @both_modes
 @pytest.mark.parametrize("restarts_again", [False, True])
 def test_promoted_replica_keeps_its_copy_until_the_grant_arrives(sync, restarts_again):
+    """Safety rule: The target's shard keeps its imported copy until a greater number arrives, and serves it only under
+    the grant's. Otherwise both sides delete the keys, or deleted keys return.
+    """
     world = start_shards(sync)
     start_move(world, JobAction.GRANT, lambda: (kill(world, ME), drop_bus_packets(world.nodes[D])))
     world.query(D, "CLUSTER", "FAILOVER", "TAKEOVER")
@@ -127,6 +130,7 @@ def test_source_remembers_its_grant_after_a_restart(sync):
 
 
 def test_abandoned_copy_is_not_served_when_the_slot_arrives_in_another_way():
+    """Safety rule: see `test_promoted_replica_keeps_its_copy_until_the_grant_arrives`."""
     world = start_shards("no")
     job = start_move(world, JobAction.PAUSE, lambda: kill(world, ME, D))
     world.until(lambda: job.stage is Stage.FAILED, 1000)

@@ -46,6 +46,9 @@ class Restarts:
 
 @pytest.mark.parametrize("load_ms", [0, 2 * T])
 def test_longer_file_of_an_abandoned_history_does_not_replace_later_writes(load_ms):
+    """Safety rule: Copies are ranked by history, and then by offset (`copies.py`). Otherwise the longer copy of an
+    abandoned history replaces later writes.
+    """
     shard = Restarts()
     primary, (replica,) = shard.primary, shard.replicas
     shard.separate(primary, replica)
@@ -64,6 +67,7 @@ def test_longer_file_of_an_abandoned_history_does_not_replace_later_writes(load_
 
 @pytest.mark.parametrize("has_stepped_down", [True, False])
 def test_former_primary_with_the_newest_file_replaces_its_successor(has_stepped_down):
+    """Safety rule: see `test_best_replica_replaces_a_primary_that_restarts_empty`."""
     shard = Restarts()
     primary, (replica,) = shard.primary, shard.replicas
     primary.kill()
@@ -81,6 +85,7 @@ def test_former_primary_with_the_newest_file_replaces_its_successor(has_stepped_
 
 
 def test_replica_with_an_abandoned_history_is_not_elected_instead_of_one_with_later_writes():
+    """Safety rule: see `test_longer_file_of_an_abandoned_history_does_not_replace_later_writes`."""
     shard = Restarts(replicas=2)
     primary, (absent, sibling) = shard.primary, shard.replicas
     shard.separate(primary, sibling)
@@ -123,6 +128,9 @@ def restart_without(shard, absent):
 @pytest.mark.parametrize("missing_shards", [1, 2])
 @pytest.mark.parametrize("replica_delay_ms", [0, 700])
 def test_primary_gives_up_on_no_replica_while_it_cannot_serve_anyway(missing_shards, replica_delay_ms):
+    """Safety rule: A restarted primary gives up on another copy only by starting to serve. Otherwise it overwrites a
+    replica that has returned while no node could serve.
+    """
     shard = Restarts()
     absent = [*shard.replicas, *shard.nodes[1 : 1 + missing_shards]]
     restart_without(shard, absent)
@@ -144,6 +152,7 @@ def test_primary_names_its_wait_and_an_operator_can_end_it():
 
 
 def test_replica_that_has_lost_its_data_since_its_report_is_not_named():
+    """Safety rule: see `test_outdated_replica_does_not_replace_a_restarted_primary_while_its_sibling_is_loading`."""
     shard = Restarts(replicas=2)
     primary, (replica, late) = shard.primary, shard.replicas
     late.kill()

@@ -38,6 +38,10 @@ def build_empty_shard(is_synchronous: bool):
 
 @MODES
 def test_replica_that_has_left_is_in_a_new_shard_and_is_not_waited_for(is_synchronous: bool) -> None:
+    """Safety rule: A replica that becomes an empty primary takes a new shard ID, and drops its sync epoch, open slots,
+    imports and pending handovers (`roles.py`). Otherwise it commits a handover of slots that it does not own, or is given
+    its old shard's slots.
+    """
     shard = Shard(sync_eligible=is_synchronous)
     leave_shard(shard.replica)
     name = shard.replica.cluster.shard_name
@@ -58,6 +62,7 @@ def test_all_nodes_agree_on_the_epoch_of_a_replica_that_has_left() -> None:
 
 
 def test_replica_that_leaves_commits_no_handover_of_its_old_shard_and_closes_its_slots() -> None:
+    """Safety rule: see `test_replica_that_has_left_is_in_a_new_shard_and_is_not_waited_for`."""
     shard = Shard()
     cluster, slot = shard.replica.cluster, SLOTS[0]
     run_setslot(shard.primary, slot, SlotAction.MIGRATING, shard.voters[0])
@@ -71,6 +76,9 @@ def test_replica_that_leaves_commits_no_handover_of_its_old_shard_and_closes_its
 
 
 def test_member_that_has_lost_its_primary_does_not_leave_and_is_elected() -> None:
+    """Safety rule: A member refuses CLUSTER REPLICATE NO ONE while it has lost its primary (`operations.py`). Otherwise
+    the command, which resembles a promotion, erases the last copy.
+    """
     shard = Shard()
     shard.primary.kill()
     shard.world.run(300)
@@ -83,6 +91,10 @@ def test_member_that_has_lost_its_primary_does_not_leave_and_is_elected() -> Non
 @MODES
 @pytest.mark.parametrize("mode", list(FailoverMode))
 def test_failover_without_slots_leaves_one_primary(is_synchronous: bool, mode: FailoverMode) -> None:
+    """Liveness rule: A primary without slots is replaced on request. Its shard follows the promoted node with the higher
+    epoch, which outbids a predecessor that returns with a higher one (`roles.py`). Otherwise the shard keeps two
+    primaries.
+    """
     shard, head, successor, sibling = build_empty_shard(is_synchronous)
     shard.fail_over(successor, mode)
     shard.world.run_until(lambda: head.following[0] == sibling.following[0] == successor.id, TIMEOUT_MS)
@@ -91,6 +103,7 @@ def test_failover_without_slots_leaves_one_primary(is_synchronous: bool, mode: F
 
 @MODES
 def test_primary_without_slots_is_replaced_only_on_request_and_returns_as_a_replica(is_synchronous: bool) -> None:
+    """Liveness rule: see `test_failover_without_slots_leaves_one_primary`."""
     shard, head, successor, sibling = build_empty_shard(is_synchronous)
     shard.isolate(head)
     shard.world.run(2 * TIMEOUT_MS)
@@ -107,6 +120,7 @@ def test_primary_without_slots_is_replaced_only_on_request_and_returns_as_a_repl
 
 @MODES
 def test_shard_without_slots_keeps_one_primary_although_its_nodes_have_forgotten_the_failover(is_synchronous: bool) -> None:
+    """Liveness rule: see `test_failover_without_slots_leaves_one_primary`."""
     shard, head, successor, sibling = build_empty_shard(is_synchronous)
     shard.isolate(head)
     shard.world.run(2 * TIMEOUT_MS)
@@ -145,6 +159,11 @@ def give_slot_to_former_sibling(shard: Shard, primary, departing, unaware) -> No
 @MODES
 @pytest.mark.parametrize("misses_handover", [False, True])
 def test_replica_does_not_take_a_handover_to_its_former_sibling_for_a_failover(is_synchronous, misses_handover) -> None:
+    """Safety rule: A node's data and sync epochs count only in their own shard. A replica ignores an UPDATE that gives a
+    sibling only some of the slots, while that could be a handover (`claims.py`). If its primary turns out to lead another
+    shard, it returns to its own or gives them up (`roles.py`). Otherwise a handover to a former sibling passes for a
+    failover, and the last copy of the shard is overwritten.
+    """
     shard = Shard(replicas=2, sync_eligible=is_synchronous)
     (departing,) = shard.siblings
     shard.world.network.partition({shard.replica.name}, {departing.name})
@@ -162,6 +181,7 @@ def test_replica_does_not_take_a_handover_to_its_former_sibling_for_a_failover(i
 
 @MODES
 def test_replica_returns_to_its_shard_if_its_supposed_primary_leads_another(is_synchronous: bool) -> None:
+    """Safety rule: see `test_replica_does_not_take_a_handover_to_its_former_sibling_for_a_failover`."""
     shard = Shard(replicas=2, sync_eligible=is_synchronous)
     (departing,) = shard.siblings
     shard.world.network.partition({shard.replica.name}, {departing.name})
@@ -178,6 +198,9 @@ def test_replica_returns_to_its_shard_if_its_supposed_primary_leads_another(is_s
 
 @MODES
 def test_primary_of_a_new_shard_is_not_left_with_a_slot_that_was_handed_to_its_former_one(is_synchronous: bool) -> None:
+    """Liveness rule: A node that changes shard leaves behind the slots that were handed to its former shard
+    (`handovers.py`). Otherwise the source redirects clients to an empty primary for ever.
+    """
     shard = Shard(replicas=2, sync_eligible=is_synchronous)
     world, source = shard.world, shard.primary
     moving = shard.list_replicas()[0][0]
@@ -199,6 +222,9 @@ def test_primary_of_a_new_shard_is_not_left_with_a_slot_that_was_handed_to_its_f
 
 @MODES
 def test_successor_keeps_its_shard_when_a_former_sibling_takes_a_higher_epoch(is_synchronous: bool) -> None:
+    """Safety rule: An UPDATE about slots that were handed to an unknown shard is no evidence of a failover (`claims.py`).
+    Otherwise a promoted replica gives its whole shard to that former sibling.
+    """
     shard = Shard(replicas=2, sync_eligible=is_synchronous)
     (departing,) = shard.siblings
     shard.world.network.partition({shard.replica.name}, {departing.name})

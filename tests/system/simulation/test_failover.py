@@ -467,6 +467,9 @@ def restart_stale_node_while_the_owner_is_down(seed, stale_role):
 
 @pytest.mark.parametrize("stale_role", ["replica", "former primary"])
 def test_shard_waits_for_its_owner_instead_of_electing_a_node_with_an_outdated_file(stale_role):
+    """Safety rule: A replica that has not synced since it started does not stand by itself. Otherwise an old file
+    replaces the shard.
+    """
     world, slot, stale, owner = restart_stale_node_while_the_owner_is_down(2994, stale_role)
     owner.start()
     wait_for_owner(world, slot, [owner], 5 * T)
@@ -486,6 +489,9 @@ def test_node_with_an_outdated_file_takes_over_if_the_owner_returns_empty(stale_
 
 
 def test_primary_with_incomplete_files_waits_for_its_shard():
+    """Safety rule: A node claims only the data that it can vouch for. If its files are incomplete, missing or shortened,
+    it waits for its shard, without a time limit. Otherwise its replica returns late, and copies the incomplete data.
+    """
     world, nodes = start_synced_cluster(2997)
     primary = nodes[0]
     slot, replica = own_slot(primary), replicas_of(nodes, primary)[0]
@@ -526,6 +532,9 @@ def test_replica_with_a_file_of_another_shard_requests_no_failover() -> None:
 
 
 def test_best_replica_replaces_a_primary_that_restarts_empty() -> None:
+    """Safety rule: A restarted primary compares its copy with those of its whole shard, and serves no client and no
+    replica until it has decided (`restarts.py`). Otherwise its replicas copy older data, which then counts as up to date.
+    """
     world, _nodes, primary, behind, ahead, slot = start_with_lagging_replica(2960)
     primary.kill()
     primary.start()
@@ -536,6 +545,7 @@ def test_best_replica_replaces_a_primary_that_restarts_empty() -> None:
 
 
 def test_empty_primary_eventually_serves_if_no_replica_can_take_over() -> None:
+    """Liveness rule: A successor has one turn of 4 `T` + 5 s. Otherwise a shard whose replica cannot win stays down."""
     world, nodes = start_synced_cluster(2970)
     primary = nodes[0]
     slot = own_slot(primary)
@@ -560,6 +570,9 @@ def test_empty_primary_does_not_wait_for_a_no_failover_replica() -> None:
 
 
 def test_full_cluster_restart_does_not_wait_for_failovers() -> None:
+    """Liveness rule: A restarted primary waits only for a replica with more data. Otherwise a restart of the whole
+    cluster needs an operator.
+    """
     world, nodes = start_synced_cluster(2980)
     for node in nodes:
         node.kill()
@@ -607,6 +620,9 @@ def test_a_vote_that_is_not_saved_is_caught(monkeypatch: pytest.MonkeyPatch) -> 
 
 @pytest.mark.parametrize("index", range(3))
 def test_primary_that_bumped_its_epoch_unheard_does_not_win_its_shard_back(index: int) -> None:
+    """Safety rule: An election's epoch is above any that the primary can have taken since the last one that the candidate
+    knows (`epochs.py`). Otherwise a primary that failed just after BUMPEPOCH returns and wins its shard back.
+    """
     shard = Shard(sync_eligible=False)
     world, (primary, other) = shard.world, [[shard.primary, *shard.voters][(index + step) % 3] for step in (0, 1)]
     (replica,) = replicas_of(world.hosts, primary)

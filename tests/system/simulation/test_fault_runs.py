@@ -150,6 +150,14 @@ def test_fault_run_is_deterministic() -> None:
 
 @pytest.mark.parametrize("name", RULES)
 def test_broken_rule_is_detected(name: str) -> None:
+    """Safety rule: see `test_promises_survive_a_restart`.
+
+    Safety rule: Only verified messages are trusted (`gossip/link_rules.py`, `gossip/verification.py`). Otherwise a
+    stranger takes slots.
+
+    Safety rule: Epochs taken without an election come from a sequence per node (`epochs.py`). Otherwise two nodes own a
+    slot in one epoch.
+    """
     with break_rule(name) as rule:
         for seed in range(rule.first_seed, rule.first_seed + MAX_RUNS_TO_DETECT):
             outcome = run(seed, rule.shape, rule.faults)

@@ -65,7 +65,11 @@ def raise_epoch(host):
 @both_modes
 @target_keeps_its_epoch
 def test_late_claim_of_the_source_does_not_take_the_slot_back(is_synchronous):
-    """A ping from before the handover, in a higher epoch than the target's, arrives after the record."""
+    """Safety rule: The greater number wins. A claim or UPDATE takes a slot from another shard only under the receiver's
+    number (`claims.py`). Otherwise a slot returns to its previous owner, without its keys.
+
+    A ping from before the handover, in a higher epoch than the target's, arrives after the record.
+    """
     shard = Shard(sync_eligible=is_synchronous)
     world, source, target = shard.world, shard.primary, shard.voters[0]
     move_keys(source, target)
@@ -79,6 +83,7 @@ def test_late_claim_of_the_source_does_not_take_the_slot_back(is_synchronous):
 
 @target_keeps_its_epoch
 def test_target_remembers_its_number_after_a_restart():
+    """Safety rule: see `test_promises_survive_a_restart`."""
     shard = Shard(sync_eligible=False)
     source, target, other = shard.primary, *shard.voters
     raise_epoch(source)
@@ -110,6 +115,7 @@ def test_target_that_restarts_before_it_has_saved_the_record_keeps_its_keys_and_
 
 @target_keeps_its_epoch
 def test_update_from_a_node_that_has_lost_its_numbers_in_a_restart_moves_no_slot():
+    """Safety rule: see `test_late_claim_of_the_source_does_not_take_the_slot_back`."""
     shard = Shard(sync_eligible=False)
     source, target, other = shard.primary, *shard.voters
     raise_epoch(source)
@@ -141,6 +147,9 @@ def test_record_counts_as_a_claim_only_once_its_shard_has_confirmed_it():
 
 
 def test_record_reaches_a_target_that_the_source_cannot_reach():
+    """Liveness rule: Every node repeats the records that it knows. Between equal numbers the config epoch decides.
+    Otherwise the target never learns of its slot, or an override leaves two owners.
+    """
     shard = Shard(sync_eligible=False)
     source, target = shard.primary, shard.voters[0]
     move_keys(source, target)
@@ -172,6 +181,9 @@ def test_node_that_joins_later_can_take_a_slot_whose_last_owner_was_forgotten():
 
 
 def test_source_keeps_a_slot_that_it_is_asked_for_until_it_is_empty():
+    """Safety rule: Only the owner hands a slot over: by a grant, or when it is empty (`handovers.py`). Otherwise its keys
+    are left behind.
+    """
     shard = Shard(sync_eligible=False)
     source, target = shard.primary, shard.voters[0]
     run_setslot(target, SLOT, IMPORTING, source)
@@ -184,6 +196,9 @@ def test_source_keeps_a_slot_that_it_is_asked_for_until_it_is_empty():
 
 @both_modes
 def test_handover_is_not_announced_while_a_replica_without_it_could_be_elected(is_synchronous):
+    """Safety rule: A handover is announced only once the source's successor would know of it. Otherwise that successor
+    serves the slot too.
+    """
     shard = Shard(shards=5, sync_eligible=is_synchronous)
     source, target = shard.primary, shard.voters[0]
     shard.isolate(source, target)
@@ -196,6 +211,7 @@ def test_handover_is_not_announced_while_a_replica_without_it_could_be_elected(i
 
 @pytest.mark.parametrize("delay_ms", [0, 1, 2, 3, 5, 300, 1003])
 def test_record_that_no_voter_has_heard_of_never_takes_the_slot_from_the_successor(delay_ms):
+    """Safety rule: see `test_handover_is_not_announced_while_a_replica_without_it_could_be_elected`."""
     shard = Shard(sync_eligible=False)
     world, source, target, replica = shard.world, shard.primary, shard.voters[0], shard.replica
     world.network.partition([source.name], [replica.name])
@@ -226,6 +242,7 @@ def test_handover_goes_on_without_a_dead_replica(is_synchronous):
 
 
 def test_replica_that_was_skipped_learns_of_the_handover_from_its_voters():
+    """Safety rule: see `test_handover_is_not_announced_while_a_replica_without_it_could_be_elected`."""
     shard = Shard(shards=5, sync_eligible=False)
     world, source, target, replica = shard.world, shard.primary, shard.voters[0], shard.replica
     move_keys(source, target)
@@ -270,6 +287,7 @@ def test_pending_handover_is_committed_by_the_successor_of_the_source(is_synchro
 
 @pytest.mark.parametrize("pause_ms", [10, 1500])
 def test_later_of_two_overrides_wins_and_epochs_stop_growing(pause_ms):
+    """Liveness rule: see `test_record_reaches_a_target_that_the_source_cannot_reach`."""
     shard = Shard(sync_eligible=False)
     world, first, second = shard.world, *shard.voters
     move_key_by_key(shard.primary, first)
@@ -294,6 +312,7 @@ def remove_numbers(shard, *hosts):
 
 
 def test_bystander_without_numbers_neither_undoes_a_handover_nor_stays_wrong():
+    """Safety rule: see `test_late_claim_of_the_source_does_not_take_the_slot_back`."""
     shard = Shard(sync_eligible=False)
     world, source, target, other = shard.world, shard.primary, *shard.voters
     remove_numbers(shard, other)
@@ -347,6 +366,10 @@ def list_owners(shard, slot):
 
 @pytest.mark.parametrize("returns", ["to all nodes", "after a restart", "to all but its successor"])
 def test_primary_with_epochs_from_a_minority_does_not_win_its_shard_back(returns):
+    """Safety rule: A successor outbids a predecessor that returns with a higher epoch. Among nodes without numbers, a
+    primary outbids an UPDATE, or takes an epoch for new slots, only while each of its replicas answers or has failed
+    (`epochs.py`). Otherwise a replaced primary wins its shard back with an epoch that the voters had not heard of.
+    """
     shard = Shard(shards=5, sync_eligible=False, require_full_coverage=False)
     world, primary, other = shard.world, shard.primary, shard.voters[0]
     shard.isolate(primary, other)
@@ -367,6 +390,7 @@ def test_primary_with_epochs_from_a_minority_does_not_win_its_shard_back(returns
 
 
 def test_target_takes_no_epoch_while_voters_without_numbers_may_hide_its_successor():
+    """Safety rule: see `test_primary_with_epochs_from_a_minority_does_not_win_its_shard_back`."""
     shard = Shard(shards=5, sync_eligible=False, require_full_coverage=False)
     world, primary, replica, (_, _, *old) = shard.world, shard.primary, shard.replica, shard.voters
     world.overridden.update(SLOTS)
@@ -386,7 +410,10 @@ def test_target_takes_no_epoch_while_voters_without_numbers_may_hide_its_success
 
 
 def test_replaced_primary_that_reaches_only_voters_without_numbers_does_not_outbid_its_successor():
-    """Like Redis, these voters go on answering a replaced primary, and name only the new owner of its first slot."""
+    """Safety rule: see `test_primary_with_epochs_from_a_minority_does_not_win_its_shard_back`.
+
+    Like Redis, these voters go on answering a replaced primary, and name only the new owner of its first slot.
+    """
     shard = Shard(shards=5, sync_eligible=False, require_full_coverage=False)
     world, primary, replica, (target, _, *old) = shard.world, shard.primary, shard.replica, shard.voters
     world.overridden.update(SLOTS)
@@ -430,6 +457,9 @@ def test_primary_that_has_just_stepped_down_can_replace_its_successor(mode):
     ],
 )
 def test_slot_of_an_override_that_the_successor_has_missed_is_served(is_synchronous, heard_by, highest_epoch):
+    """Liveness rule: Of two primaries that assign a slot to each other, the one with the higher epoch takes it
+    (`claims.py`). Otherwise a failover just after an override leaves a redirect loop.
+    """
     shard = Shard(shards=5, sync_eligible=is_synchronous)
     world, primary, owner = shard.world, shard.primary, shard.voters[0]
     slot = own_slot(owner)
@@ -499,6 +529,7 @@ def test_slot_that_its_owner_has_deleted_is_not_adopted():
 @pytest.mark.parametrize("knows_target", [False, True], ids=["unknown", "known by gossip"])
 @target_keeps_its_epoch
 def test_skipped_replica_does_not_serve_a_slot_whose_target_it_has_never_reached(knows_target):
+    """Safety rule: see `test_handover_is_not_announced_while_a_replica_without_it_could_be_elected`."""
     shard = Shard(shards=5, sync_eligible=False, require_full_coverage=False)
     world, source, replica = shard.world, shard.primary, shard.replica
     (target,) = world.start_new_nodes(1)

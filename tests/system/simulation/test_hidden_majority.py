@@ -49,6 +49,9 @@ class HiddenWinner(Shard):
 
 @pytest.mark.parametrize(("mode", "sync"), [(None, False), (FailoverMode.FORCE, True)])
 def test_voter_that_missed_an_outcome_elects_no_second_majority(mode, sync):
+    """Safety rule: While its candidate could form a hidden majority, a voter votes for no other replica. Otherwise both
+    sides of the partition elect primaries.
+    """
     shard = HiddenWinner(mode, sync=sync)
     shard.world.run(TIMEOUT_MS // 2)
     shard.fail_over(shard.far_replica, FailoverMode.FORCE)
@@ -61,10 +64,16 @@ def test_voter_that_missed_an_outcome_elects_no_second_majority(mode, sync):
 
 @pytest.mark.parametrize("mode", [None, FailoverMode.DEFAULT, FailoverMode.FORCE])
 def test_vote_keeps_binding_while_its_candidate_may_have_a_majority(mode):
+    """Safety rule: A vote binds for as long as its candidate could form a majority with the silent primaries
+    (`hidden_majority.py`). Otherwise the old primary serves again beside a partitioned winner.
+    """
     HiddenWinner(mode, require_full_coverage=False).check_that_only_the_winner_serves()
 
 
 def test_primary_that_missed_the_election_gets_no_lease_from_its_voter():
+    """Safety rule: Once a candidate that could form a hidden majority is silent, its voter's PONGs carry NO_LEASE and
+    renew no lease. Otherwise a primary that missed the election serves beside its own successor.
+    """
     shard = HiddenWinner(FailoverMode.DEFAULT, require_full_coverage=False)
     shard.world.run_until(lambda: shard.near_replica.cluster.myself.is_voter, LONG_MS)
     assert not shard.near.cluster.ok

@@ -33,7 +33,11 @@ def run_with_dns(world: CheckedWorld, records: dict[str, list[str]], seconds: in
 @pytest.mark.parametrize("reused", [0, 2, 6])
 @pytest.mark.parametrize("seed", range(2))
 def test_cluster_recovers_once_dns_has_the_new_addresses(seed: int, reused: int) -> None:
-    """`reused` nodes get the old address of another node."""
+    """Liveness rule: Unreachable members are looked up by hostname, and an address is adopted if the member answers there
+    (`gossip/hostnames.py`). Otherwise the cluster stays split after all nodes have moved.
+
+    `reused` nodes get the old address of another node.
+    """
     world, nodes = start_named_cluster(seed)
     old_ips = [node.ip for node in nodes]
     for index, node in enumerate(nodes):
@@ -53,7 +57,10 @@ def test_cluster_recovers_once_dns_has_the_new_addresses(seed: int, reused: int)
 @pytest.mark.parametrize("late_count", [1, 6])
 @pytest.mark.parametrize("seed", range(2))
 def test_replaced_primary_rejoins_as_a_replica_although_it_knows_no_current_address(seed: int, late_count: int) -> None:
-    """Every member answers its test connections with an UPDATE first, because it still claims its slots.
+    """Liveness rule: An UPDATE before the PONG does not end the test of a member's new address
+    (`gossip/verification.py`). Otherwise a replaced primary that knows no current address never rejoins.
+
+    Every member answers its test connections with an UPDATE first, because it still claims its slots.
 
     It restarts together with all others, or alone after them (`late_count`).
     """

@@ -69,6 +69,9 @@ def list_steady(world):
 
 
 def test_steady_nodes_ping_often_only_among_voters_and_within_a_shard():
+    """Liveness rule: Steady voters ping each other in every period, and so do the nodes of a shard. Other pairs do so
+    about every `T`/2. Otherwise a vanished primary is replaced up to 3 `T`/8 later.
+    """
     world, _, _ = start(0)
     sent = []
     world.before_send = lambda node, link, ping: sent.append((node.cluster.myself, node.cluster.member_of_link(link), ping))
@@ -86,6 +89,9 @@ def test_steady_nodes_ping_often_only_among_voters_and_within_a_shard():
 
 
 def test_redis_nodes_always_get_gossip():
+    """Compatibility rule: Only heartbeats between hashslot nodes omit the gossip section. Otherwise Redis and Valkey
+    nodes ping more, and learn of new nodes later.
+    """
     world, gossip = CheckedWorld(1), []
     *_, redis = world.start_planned_cluster(6, 1)
     redis.behaves_like_redis = True
@@ -101,6 +107,9 @@ def test_redis_nodes_always_get_gossip():
 
 
 def test_late_answer_restores_the_full_rate_before_an_election():
+    """Liveness rule: A ping that is unanswered for half a period ends the steady state. Otherwise failure reports spread
+    slowly.
+    """
     world, primary, replica = start(1)
     primary.pause()
     world.run(TIMEOUT_MS * 3 // 4)
@@ -119,6 +128,9 @@ def test_silent_replica_is_failed_within_one_and_a_half_timeouts():
 
 
 def test_news_spreads_through_a_steady_cluster_at_the_full_rate():
+    """Liveness rule: Any change to nodes.conf or the links ends the steady state, and so does a ping from an unknown
+    node. Otherwise news takes `T`/2, and a new node stays unknown for longer.
+    """
     world, primary, _ = start(3)
     effects = primary.cluster.operations.bump_epoch(primary.now_ms)
     epoch = primary.cluster.myself.config_epoch
@@ -130,7 +142,11 @@ def test_news_spreads_through_a_steady_cluster_at_the_full_rate():
 
 
 def test_node_that_knows_only_one_steady_member_learns_of_the_others(monkeypatch):
-    """Its pings have no gossip, but are no heartbeats."""
+    """Liveness rule: A member that has sent no gossip is always answered with gossip. Otherwise a node that knows only
+    one other never learns of the rest.
+
+    Its pings have no gossip, but are no heartbeats.
+    """
     world, process = CheckedWorld(1, timeout_ms=3000), gossip_section.process_gossip
     nodes = world.start_new_nodes(3)
     nodes[0].apply_effects(nodes[0].cluster.operations.add_slots(range(16384), world.now_ms))

@@ -150,6 +150,9 @@ def find_lost_writes(client: GuardedWriter, nodes: list[SimNode]) -> list[int]:
 
 @pytest.mark.parametrize("seed", range(8))
 def test_partitioned_primary_loses_at_most_100_ms_of_acknowledged_writes(seed: int) -> None:
+    """Safety rule: Replies to writes wait after `T`/20 without write confirmation (`write_confirmation.py`): 0.1 to 0.25
+    s, or longer on slow networks and in large clusters. Otherwise a partitioned primary acknowledges writes for `T`.
+    """
     world, nodes, client = start_cluster_with_writer(5000 + seed)
     primary, others = nodes[0], nodes[1:]
     client.write_continuously(6000 + 60 * seed)
@@ -256,6 +259,9 @@ def test_high_latency_does_not_delay_every_write() -> None:
 @pytest.mark.parametrize("clients_first", [True, False])
 @pytest.mark.parametrize("seed", range(4))
 def test_primary_paused_past_its_failover_acknowledges_nothing(seed: int, clients_first: bool) -> None:
+    """Safety rule: A primary serves only under a lease (`lease.py`). Otherwise it answers requests that queued while it
+    was suspended and replaced.
+    """
     world, nodes, client = start_cluster_with_writer(5100 + seed)
     primary, (promoted,) = nodes[0], replicas_of(nodes, nodes[0])
     client.write(1)
@@ -348,7 +354,11 @@ def test_lease_never_nears_expiry_in_a_healthy_cluster(count: int, replicas: int
 
 @pytest.mark.parametrize("gap_ms", range(10))
 def test_primary_stays_up_while_the_other_two_shards_fail_over_at_once(gap_ms: int) -> None:
-    """Depending on the gap, the elections compete for one epoch, or both have the vote of this primary."""
+    """Liveness rule: If only its own votes have ended its lease, a primary holds its clients for up to `T`/4 instead of
+    failing. Otherwise two planned failovers at once take the third shard down.
+
+    Depending on the gap, the elections compete for one epoch, or both have the vote of this primary.
+    """
     world = CheckedWorld(5551, timeout_ms=T)
     nodes = world.start_planned_cluster(6, 1)
     world.run_until(world.has_converged, 1000)
@@ -367,6 +377,9 @@ def test_primary_stays_up_while_the_other_two_shards_fail_over_at_once(gap_ms: i
 
 @pytest.mark.parametrize("seed", [5560, 5568])
 def test_all_shards_fail_over_at_once_without_a_long_pause_or_a_lost_reply(seed: int) -> None:
+    """Liveness rule: A manual election whose epoch another shard has won is repeated after 0.1 s. Otherwise writes stay
+    paused for up to a second longer.
+    """
     world = CheckedWorld(seed, timeout_ms=T)
     nodes = world.start_planned_cluster(6, 1)
     world.run_until(world.has_converged, 1000)
@@ -387,6 +400,9 @@ def test_all_shards_fail_over_at_once_without_a_long_pause_or_a_lost_reply(seed:
 
 
 def test_pause_is_announced_only_when_all_writes_are_confirmed() -> None:
+    """Liveness rule: A primary announces the pause of a manual failover only when its writes are confirmed
+    (`manual_failover.py`). Otherwise it steps down with withheld replies, and closes their connections.
+    """
     world = CheckedWorld(5561, timeout_ms=T)
     nodes = world.start_planned_cluster(6, 1)
     world.run_until(world.has_converged, 1000)

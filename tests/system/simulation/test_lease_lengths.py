@@ -18,6 +18,9 @@ def wait_for_successor(shard: Shard, limit_ms: int) -> None:
 
 @pytest.mark.parametrize("is_synchronous", [True, False])
 def test_lease_lasts_for_the_shorter_of_two_timeouts(is_synchronous: bool) -> None:
+    """Safety rule: An answer renews a lease for the shorter of the two nodes' timeouts (`lease_lengths.py`). Otherwise a
+    primary with a longer timeout serves stale reads beside its successor.
+    """
     shard = Shard(sync_eligible=is_synchronous)
     raise_timeouts(shard, shard.primary)
     shard.isolate(shard.primary)
@@ -26,6 +29,10 @@ def test_lease_lasts_for_the_shorter_of_two_timeouts(is_synchronous: bool) -> No
 
 @pytest.mark.parametrize("is_synchronous", [True, False])
 def test_primary_with_a_longer_timeout_than_its_voters_never_loses_its_lease(is_synchronous: bool) -> None:
+    """Liveness rule: A primary renews its lease at the pace of the shortest timeout. A node stops honouring a longer one
+    for each primary that has lowered its own, has been replaced, or was never answered under it. Otherwise leases lapse
+    between pings, or a failover waits for the old timeout.
+    """
     shard = Shard(sync_eligible=is_synchronous)
     shard.configure(shard.primary, node_timeout_ms=20 * LONG_TIMEOUT_MS)
     for _ in range(300):
@@ -34,6 +41,10 @@ def test_primary_with_a_longer_timeout_than_its_voters_never_loses_its_lease(is_
 
 
 def test_voter_that_lowers_its_timeout_honours_the_leases_that_it_has_renewed(shard: Shard) -> None:
+    """Safety rule: A node waits out the leases that it renewed under a longer timeout. In synchronous mode, it does so
+    after a restart too. Otherwise a primary with a longer timeout serves stale reads beside its successor, while the
+    timeout is being lowered.
+    """
     raise_timeouts(shard)
     shard.isolate(shard.primary)
     shard.configure(shard.replica, *shard.others, node_timeout_ms=TIMEOUT_MS)
@@ -53,6 +64,7 @@ def test_voter_does_not_stop_honouring_a_lease_because_of_a_late_message(shard: 
 
 
 def test_voter_that_restarts_with_a_lower_timeout_honours_the_leases_that_it_has_renewed(shard: Shard) -> None:
+    """Safety rule: see `test_voter_that_lowers_its_timeout_honours_the_leases_that_it_has_renewed`."""
     raise_timeouts(shard)
     shard.isolate(shard.primary)
     for host in (shard.replica, *shard.others):
@@ -64,6 +76,9 @@ def test_voter_that_restarts_with_a_lower_timeout_honours_the_leases_that_it_has
 
 
 def test_successor_with_a_short_timeout_waits_for_the_lease_that_the_voters_have_renewed(shard: Shard) -> None:
+    """Safety rule: A promoted replica waits out the longest lease that a voter honours. Otherwise it serves or votes
+    during a lease that is longer than its own timeout.
+    """
     raise_timeouts(shard, shard.primary, *shard.others)
     shard.isolate(shard.primary)
     shard.fail_over(shard.replica, FailoverMode.FORCE)
@@ -71,6 +86,7 @@ def test_successor_with_a_short_timeout_waits_for_the_lease_that_the_voters_have
 
 
 def test_promoted_voter_with_a_short_timeout_honours_the_leases_that_its_predecessor_has_renewed(shard: Shard) -> None:
+    """Safety rule: see `test_successor_with_a_short_timeout_waits_for_the_lease_that_the_voters_have_renewed`."""
     successor = shard.list_replicas()[1][0]
     raise_timeouts(shard, *(host for host in shard.world.hosts if host is not successor))
     shard.fail_over(successor)
@@ -79,6 +95,7 @@ def test_promoted_voter_with_a_short_timeout_honours_the_leases_that_its_predece
 
 
 def test_failover_follows_the_new_timeout_as_soon_as_every_primary_has_lowered_it(shard: Shard) -> None:
+    """Liveness rule: see `test_primary_with_a_longer_timeout_than_its_voters_never_loses_its_lease`."""
     raise_timeouts(shard)
     shard.configure(node_timeout_ms=TIMEOUT_MS)
     shard.world.run(TIMEOUT_MS)
@@ -87,6 +104,9 @@ def test_failover_follows_the_new_timeout_as_soon_as_every_primary_has_lowered_i
 
 
 def test_vote_lapses_after_the_voters_own_timeout(shard: Shard) -> None:
+    """Safety rule: A vote lapses after the shorter of the voter's and the candidate's timeouts. Otherwise a replica wins
+    with a vote whose voter has resumed renewing the primary's lease.
+    """
     raise_timeouts(shard, shard.replica)
     shard.primary.kill()
     cluster = shard.replica.cluster
@@ -103,6 +123,7 @@ def test_vote_lapses_after_the_voters_own_timeout(shard: Shard) -> None:
 @pytest.mark.parametrize("is_synchronous", [True, False])
 @pytest.mark.parametrize("is_forced", [True, False])
 def test_dead_primary_does_not_keep_a_former_timeout_in_force(is_synchronous: bool, is_forced: bool) -> None:
+    """Liveness rule: see `test_primary_with_a_longer_timeout_than_its_voters_never_loses_its_lease`."""
     shard = Shard(sync_eligible=is_synchronous)
     shard.voters[0].kill()
     shard.world.run(3 * TIMEOUT_MS)
@@ -127,6 +148,9 @@ def test_takeover_ends_the_wait_for_the_lease_of_a_predecessor(shard: Shard) -> 
 
 @pytest.mark.parametrize("is_synchronous", [True, False])
 def test_lowering_the_timeout_stops_no_healthy_primary(is_synchronous: bool) -> None:
+    """Liveness rule: A primary whose lease ends because its timeout is lowered holds its clients until a majority has
+    answered. Otherwise a healthy primary replies CLUSTERDOWN.
+    """
     shard = Shard(sync_eligible=is_synchronous)
     for idle_ms in (1500, 3000, 5000, 20_000):
         shard.configure(node_timeout_ms=60_000)
@@ -139,6 +163,9 @@ def test_lowering_the_timeout_stops_no_healthy_primary(is_synchronous: bool) -> 
 
 @pytest.mark.parametrize("is_synchronous", [True, False])
 def test_answer_to_a_forgotten_primary_renews_no_lease(is_synchronous: bool) -> None:
+    """Safety rule: An answer to an unknown node renews no lease (`gossip/core.py`). Otherwise a forgotten primary serves
+    stale reads.
+    """
     shard = Shard(sync_eligible=is_synchronous)
     shard.isolate(shard.primary)
     wait_for_successor(shard, 3 * TIMEOUT_MS)

@@ -107,6 +107,9 @@ def test_primary_with_an_empty_directory_is_replaced_by_its_replica(is_synchrono
 
 @MODES
 def test_empty_primary_waits_for_a_late_replica_that_its_plan_does_not_name(is_synchronous):
+    """Safety rule: A node without its own nodes.conf takes its role from a majority. The cluster is new only if no member
+    has state (`inquiry.py`, `rebuilding.py`). Otherwise a new volume erases its shard, or leaves it without a primary.
+    """
     containers = Containers(is_synchronous).found()
     world, primary, departed = containers.world, containers.primary, containers.replica
     (added,) = world.start_new_nodes(1)
@@ -129,6 +132,9 @@ def test_empty_primary_waits_for_a_late_replica_that_its_plan_does_not_name(is_s
 @MODES
 @pytest.mark.parametrize("has_failed_over", [False, True])
 def test_empty_node_asks_a_later_member_if_all_planned_ones_have_left(is_synchronous, has_failed_over):
+    """Liveness rule: A node without its own nodes.conf also asks the unknown nodes that ping it, but waits for each of
+    them for at most `T`. Otherwise if all planned members have left, it waits for ever.
+    """
     containers = Containers(is_synchronous, shards=1).found()
     world, primary, departed = containers.world, containers.primary, containers.replica
     (added,) = world.start_new_nodes(1)
@@ -147,6 +153,9 @@ def test_empty_node_asks_a_later_member_if_all_planned_ones_have_left(is_synchro
 
 @MODES
 def test_cluster_that_is_founded_again_does_not_overwrite_a_replica_outside_its_plan(is_synchronous):
+    """Safety rule: A node gives no full sync to a non-member that has data of another history (`restarts.py`). Otherwise
+    a cluster that is founded again erases a replica that was added later.
+    """
     containers = Containers(is_synchronous, shards=1).found()
     world, primary = containers.world, containers.primary
     (added,) = world.start_new_nodes(1)
@@ -189,6 +198,9 @@ def add_shard(containers):
 @MODES
 @pytest.mark.parametrize("calls_all", [True, False])
 def test_added_shard_keeps_its_slots_if_all_planned_members_lose_their_files(is_synchronous, calls_all):
+    """Safety rule: If all planned members are blank, a caller that lists one of them and whose shard has slots shows that
+    the cluster exists. Otherwise the new cluster answers nil for the keys of an added shard.
+    """
     containers = Containers(is_synchronous).found()
     added = add_shard(containers)
     *early, late = containers.nodes
@@ -216,6 +228,7 @@ def test_added_shard_keeps_its_slots_if_all_planned_members_lose_their_files(is_
 
 @MODES
 def test_added_replica_takes_over_if_all_planned_members_lose_their_files(is_synchronous):
+    """Safety rule: see `test_added_shard_keeps_its_slots_if_all_planned_members_lose_their_files`."""
     containers = Containers(is_synchronous, shards=1).found()
     world, primary = containers.world, containers.primary
     (added,) = world.start_new_nodes(1)
@@ -229,6 +242,9 @@ def test_added_replica_takes_over_if_all_planned_members_lose_their_files(is_syn
 
 @pytest.mark.parametrize("delay_ms", range(0, 400, 50))
 def test_planned_members_reach_one_verdict_whenever_a_survivor_calls(delay_ms):
+    """Safety rule: A node acts on a caller's evidence that the cluster exists only when no other planned member may still
+    found the cluster. Otherwise some members found a cluster, and the others rejoin the old one.
+    """
     containers = Containers(shards=1, replicas=2).found()
     survivor, replica = add_shard(containers)
     survivor.kill()
@@ -245,6 +261,7 @@ def test_planned_members_reach_one_verdict_whenever_a_survivor_calls(delay_ms):
 
 @pytest.mark.parametrize("answers", [True, False])
 def test_cluster_is_founded_although_a_stranger_calls(answers):
+    """Liveness rule: see `test_empty_node_asks_a_later_member_if_all_planned_ones_have_left`."""
     containers = Containers(shards=1)
     world = containers.world
     (stranger,) = world.start_new_nodes(1)
@@ -259,6 +276,7 @@ def test_cluster_is_founded_although_a_stranger_calls(answers):
 
 
 def test_cluster_is_founded_although_a_survivor_of_an_earlier_one_calls():
+    """Liveness rule: see `test_empty_node_asks_a_later_member_if_all_planned_ones_have_left`."""
     containers = Containers().found()
     (survivor,) = containers.world.start_new_nodes(1)
     containers.world.meet([containers.primary, survivor])
@@ -275,6 +293,7 @@ def test_cluster_is_founded_although_a_survivor_of_an_earlier_one_calls():
 
 
 def test_empty_node_does_not_take_its_role_from_one_outdated_member():
+    """Safety rule: see `test_empty_primary_waits_for_a_late_replica_that_its_plan_does_not_name`."""
     containers = Containers().found()
     outdated, promoted = containers.nodes[4], containers.replica
     outdated.kill()
@@ -331,6 +350,7 @@ def test_only_takeover_ends_an_unanswered_inquiry():
 
 @MODES
 def test_primary_with_shortened_files_waits_for_its_late_replica_even_after_another_restart(is_synchronous):
+    """Safety rule: see `test_primary_with_incomplete_files_waits_for_its_shard`."""
     containers = Containers(is_synchronous).found()
     containers.replica.kill()
     restart_shortened(containers.primary, 1)
@@ -387,6 +407,9 @@ def test_outdated_replica_does_not_replace_an_empty_primary_before_its_sibling_h
 @pytest.mark.parametrize("has_lost_files", [True, False])
 @pytest.mark.parametrize("outdated_index", [1, 2])
 def test_outdated_replica_does_not_replace_a_restarted_primary_while_its_sibling_is_loading(has_lost_files, outdated_index):
+    """Safety rule: A restarted primary names one successor: the node with the best copy that answers now. That node
+    stands, however old its data is. Otherwise an outdated replica wins, or none stands.
+    """
     containers = Containers(shards=1, replicas=2).found()
     primary, outdated, sibling = containers.primary, containers.nodes[outdated_index], containers.nodes[3 - outdated_index]
     for node in containers.nodes:
@@ -476,6 +499,7 @@ def test_newest_file_wins_after_a_limited_wait_if_a_third_replica_stays_down():
 
 @pytest.mark.parametrize("delay_ms", [0, 1000])
 def test_copy_of_an_older_primary_does_not_replace_it_while_the_newest_file_is_loading(delay_ms):
+    """Safety rule: see `test_best_replica_replaces_a_primary_that_restarts_empty`."""
     containers, (primary, outdated, sibling) = restart_shard_with_unequal_files(LONG_MS)
     outdated.kill()
     sibling.kill()
@@ -573,6 +597,9 @@ def write_when_serving(containers) -> None:
 @pytest.mark.parametrize("has_only_file", [False, True])
 @pytest.mark.parametrize("is_overridden", [False, True])
 def test_standing_replica_does_not_replace_a_primary_that_has_given_up_waiting(has_only_file, is_overridden):
+    """Safety rule: A restarted primary does not serve until `T` has passed since it last named a successor. Otherwise a
+    replica that still stands after a partition overwrites the primary's new writes.
+    """
     containers = isolate_standing_replica(has_only_file, has_lost_data=is_overridden)
     world, primary, replica = containers.world, containers.primary, containers.replica
     if is_overridden:
@@ -621,6 +648,9 @@ def assert_replica_takes_over(containers):
 
 @pytest.mark.parametrize("has_only_file", [False, True])
 def test_older_primary_waits_for_its_replica_however_long_the_voters_are_absent(has_only_file):
+    """Safety rule: Only the restarted primary times the wait for its successor. The wait starts again while the primary
+    loads, is suspended or lacks a majority. Otherwise the primary gives up on a replica that had no chance to take over.
+    """
     containers = Containers().found()
     primary, replica = containers.primary, containers.replica
     others = [node for node in containers.nodes if node not in (primary, replica)]
@@ -660,6 +690,7 @@ def test_time_without_a_majority_does_not_count_against_a_redis_replica(voters_s
 
 
 def test_replica_replaces_an_older_primary_that_returns_after_the_limit_of_data_age():
+    """Safety rule: see `test_outdated_replica_does_not_replace_a_restarted_primary_while_its_sibling_is_loading`."""
     containers = Containers(shards=2).found()  # The other primary is no majority, so there is no failover meanwhile.
     primary = containers.primary
     primary.kill()
@@ -672,7 +703,10 @@ def test_replica_replaces_an_older_primary_that_returns_after_the_limit_of_data_
 @pytest.mark.parametrize("absence", ["suspended", "partitioned", "partitioned at offset 0"])
 @pytest.mark.parametrize(("is_too_old", "lag"), [(False, 1), (True, 0), (True, 1)])
 def test_replica_whose_data_was_too_old_is_elected_only_once_it_has_caught_up(absence, is_too_old, lag):
-    """Its primary has stopped waiting for it, so the write that it lacks may be a whole imported slot."""
+    """Safety rule: see `test_replica_that_was_paused_for_longer_than_its_validity_does_not_take_over`.
+
+    Its primary has stopped waiting for it, so the write that it lacks may be a whole imported slot.
+    """
     containers = Containers()
     if absence == "partitioned at offset 0":
         containers.start_empty(*containers.nodes)
@@ -698,7 +732,10 @@ def test_replica_whose_data_was_too_old_is_elected_only_once_it_has_caught_up(ab
 
 @pytest.mark.parametrize("lag", [0, 1])
 def test_restarted_replica_is_elected_only_once_it_has_caught_up(lag):
-    """It cannot know for how long its primary has not waited for it."""
+    """Safety rule: see `test_replica_that_was_paused_for_longer_than_its_validity_does_not_take_over`.
+
+    It cannot know for how long its primary has not waited for it.
+    """
     containers = Containers().found()
     world, primary, replica = containers.world, containers.primary, containers.replica
     replica.kill()
@@ -714,6 +751,9 @@ def test_restarted_replica_is_elected_only_once_it_has_caught_up(lag):
 
 @pytest.mark.parametrize("does_sibling_return", [False, True])
 def test_replica_beyond_the_limit_of_data_age_lets_an_absent_sibling_go_first(does_sibling_return):
+    """Safety rule: A restarted primary waits for absent nodes for longer if more is at stake. A node is absent only if it
+    does not answer a new connection. Otherwise it overwrites a node that was briefly absent.
+    """
     containers = Containers(shards=1, replicas=2).found()
     world = containers.world
     primary, outdated, sibling = containers.nodes
@@ -750,6 +790,7 @@ def restart_without_best_replica(has_outdated_sibling, timeout_ms):
 @pytest.mark.parametrize("has_outdated_sibling", [False, True])
 @pytest.mark.parametrize("timeout_ms", range(2000, 3000, 200))  # The wait ends at different stages of a connection attempt.
 def test_best_copy_wins_if_its_partition_ends_just_before_the_wait(has_outdated_sibling, timeout_ms):
+    """Safety rule: see `test_replica_beyond_the_limit_of_data_age_lets_an_absent_sibling_go_first`."""
     world, (primary, _, _) = restart_without_best_replica(has_outdated_sibling, timeout_ms)
     started_ms = world.now_ms
     while not primary.cluster.served_slots[0] and primary.cluster.recovery.successor is None:
@@ -878,6 +919,9 @@ def test_primary_that_has_given_up_waiting_can_be_replaced_for_another_cause(cau
 
 
 def test_replica_with_the_newest_file_does_not_migrate_to_an_orphaned_primary():
+    """Safety rule: A replica does not migrate while it has only its file, or its primary does not serve
+    (`replica_migration.py`). Otherwise the shard's newest copy is replaced by another shard's data.
+    """
     containers = Containers(replicas=2).found()
     primary, *replicas = shard = containers.nodes[::3]
     newest, outdated = sorted(replicas, key=lambda node: node.id)  # The lowest ID migrates.

@@ -126,6 +126,10 @@ def start_cluster_and_newcomer(seed: int = 1, count: int = 3):
 
 
 def test_meet_that_is_lost_with_its_link_is_repeated_on_the_next_link() -> None:
+    """Liveness rule: A MEET is repeated until both sides have completed the handshake: on each new link, after each
+    timeout, and after a ban (`gossip/handshake.py`). Otherwise the join is late, or only one of two nodes knows the
+    other.
+    """
     world, nodes, newcomer = start_cluster_and_newcomer()
     with dropping(nodes[0], MessageType.MEET, closes_link=True) as dropped:
         meet(newcomer, nodes[0])
@@ -135,7 +139,10 @@ def test_meet_that_is_lost_with_its_link_is_repeated_on_the_next_link() -> None:
 
 
 def test_node_joins_although_the_handshake_back_to_it_has_timed_out() -> None:
-    """The newcomer has seen a connection back and sends no further MEET, so the other node must try again."""
+    """Liveness rule: see `test_meet_that_is_lost_with_its_link_is_repeated_on_the_next_link`.
+
+    The newcomer has seen a connection back and sends no further MEET, so the other node must try again.
+    """
     world, (node,), newcomer = start_cluster_and_newcomer(count=1)
     with dropping(node, MessageType.PONG) as dropped:
         meet(newcomer, node)
@@ -145,7 +152,10 @@ def test_node_joins_although_the_handshake_back_to_it_has_timed_out() -> None:
 
 
 def test_meet_is_repeated_if_its_sender_was_too_busy_for_the_handshake_back(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The receiver does not try again, like Redis."""
+    """Liveness rule: see `test_meet_that_is_lost_with_its_link_is_repeated_on_the_next_link`.
+
+    The receiver does not try again, like Redis.
+    """
     monkeypatch.setattr(handshake, "on_ping_from_unknown", lambda *_: None)
     world, nodes, newcomer = start_cluster_and_newcomer()
     meet(newcomer, nodes[0])
@@ -160,6 +170,9 @@ def test_meet_is_repeated_if_its_sender_was_too_busy_for_the_handshake_back(monk
 @pytest.mark.parametrize("initiator", ["newcomer", "member"])
 @pytest.mark.parametrize("removal", ["FORGET on all", "FORGET on one", "FORGET and restart", "RESET"])
 def test_removal_of_a_node_that_has_just_joined_lasts(removal: str, initiator: str, age_ms: int) -> None:
+    """Liveness rule: A MEET is never repeated once the member has connected back, or has banned this node. Otherwise
+    FORGET or RESET is undone, and the node cannot leave.
+    """
     world, nodes, newcomer = start_cluster_and_newcomer()
     for node in nodes:
         meet(newcomer, node) if initiator == "newcomer" else meet(node, newcomer)
@@ -229,6 +242,7 @@ def test_earlier_meet_that_timed_out_does_not_undo_a_removal(removal: str) -> No
 @pytest.mark.parametrize("initiator", ["newcomer", "member"])
 @pytest.mark.parametrize(("count", "limit_ms"), [(1, 100), (3, 90_000)])
 def test_meet_of_a_forgotten_node_takes_effect_when_no_other_node_bans_it(initiator: str, count: int, limit_ms: int) -> None:
+    """Liveness rule: see `test_meet_that_is_lost_with_its_link_is_repeated_on_the_next_link`."""
     world, nodes, newcomer = start_cluster_and_newcomer(count=count)
     meet(newcomer, nodes[0])
     world.run_until(lambda: world.are_fully_meshed([*nodes, newcomer]), 10_000)

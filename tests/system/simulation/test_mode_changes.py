@@ -32,6 +32,9 @@ def turn_off_without_replica(shard: Shard) -> None:
 
 @pytest.mark.parametrize("settings", [{"sync_eligible": False}, {"target_sync_replicas": 0}, {"has_aof": False}], ids=str)
 def test_no_slot_moves_to_a_shard_that_would_not_keep_the_promise(shard: Shard, settings) -> None:
+    """Safety rule: No slot moves to a shard that would not keep the promise (`slot_targets.py`). Otherwise a new node
+    with the default settings loses its keys in a restart.
+    """
     source, (target,) = shard.primary, add_primaries(shard, 1)
     shard.configure(target, **settings)
     shard.world.run(500)
@@ -66,6 +69,9 @@ def test_replica_that_has_missed_the_end_of_the_mode_syncs_again(shard: Shard) -
 
 
 def test_replica_that_has_missed_the_end_of_the_mode_is_not_elected_with_its_old_data(shard: Shard) -> None:
+    """Safety rule: Nodes keep exchanging sync epochs while the mode is off, and a vote follows the record of its end.
+    Otherwise a replica that has missed the end never syncs, and is elected with old data. The mode cannot start again.
+    """
     turn_off_without_replica(shard)
     shard.primary.kill()
     shard.world.run(2 * TIMEOUT_MS)

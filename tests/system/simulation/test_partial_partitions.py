@@ -28,6 +28,9 @@ def check_that_replica_takes_over(shard, timeouts):
 
 @BOTH_MODES
 def test_replica_replaces_a_primary_that_only_the_voters_cannot_reach(sync, monkeypatch):
+    """Liveness rule: A replica replaces a primary that it can reach if the voters cannot, or if the primary has had no
+    majority for `T`/2 (`isolated_primary.py`). Otherwise a partial partition stops the shard, and by default every slot.
+    """
     monkeypatch.setattr(isolated_primary, "announce_isolation", lambda *_: None)  # As with a Redis or Valkey primary.
     shard = Shard(sync_eligible=sync)
     separate(shard, shard.primary, *shard.voters)
@@ -36,6 +39,7 @@ def test_replica_replaces_a_primary_that_only_the_voters_cannot_reach(sync, monk
 
 @BOTH_MODES
 def test_replica_replaces_a_primary_that_reaches_exactly_half_of_the_voters(sync):
+    """Liveness rule: see `test_replica_replaces_a_primary_that_only_the_voters_cannot_reach`."""
     shard = Shard(shards=4, sync_eligible=sync)
     separate(shard, shard.primary, *shard.voters[:2])
     check_that_replica_takes_over(shard, 3)
@@ -61,6 +65,10 @@ def test_replica_that_may_lack_writes_does_not_replace_a_stalled_primary():
 
 
 def test_replica_replaces_a_fenced_primary_that_it_cannot_reach():
+    """Liveness rule: A member of an in-sync set replaces a primary that it suspects if a voter has reported for `T`/2
+    that the primary answers but cannot serve (`isolated_primary.py`). Otherwise a partition between a primary and its
+    replica stops the shard, if the primary is fenced or lacks a majority.
+    """
     shard = Shard()
     separate(shard, shard.primary, shard.replica)
     shard.primary.kill()
@@ -92,6 +100,7 @@ def stall_successor(shard):
 
 
 def test_former_primary_replaces_a_successor_that_cannot_be_confirmed():
+    """Liveness rule: see `test_replica_replaces_a_fenced_primary_that_it_cannot_reach`."""
     shard = Shard()
     stall_successor(shard)
     check_that_replica_takes_over(shard, 6)
@@ -138,6 +147,9 @@ def test_replicas_that_have_lost_contact_compare_offsets_before_they_replace_a_r
 
 
 def test_replica_that_cannot_win_leaves_the_votes_to_its_sibling_before_the_restarted_primary_stops_waiting():
+    """Liveness rule: A replica that has a sibling does not stand against a running primary while too few voters answer
+    it. Otherwise it binds the votes that a sibling needs, until both copy a restarted primary's older data.
+    """
     shard = Shard(replicas=2, shards=4, sync_eligible=False)
     separate(shard, shard.replica, shard.primary)
     assert any(shard.write(shard.primary) for _ in range(10))
@@ -204,6 +216,9 @@ def refuse_connections_to_primary(shard, monkeypatch, hosts):
 @BOTH_MODES
 @pytest.mark.parametrize("spares_replica", [False, True])
 def test_replica_replaces_a_primary_that_accepts_no_connections(sync, spares_replica, monkeypatch):
+    """Liveness rule: A voter that denies a vote because of a lease stops renewing it, unless the primary still answers
+    (`gossip/inbound.py`). Otherwise a primary that accepts no connections is never replaced.
+    """
     shard = Shard(sync_eligible=sync)
     refuse_connections_to_primary(shard, monkeypatch, shard.others + [shard.replica] * (not spares_replica))
     check_that_replica_takes_over(shard, 8)
@@ -211,6 +226,7 @@ def test_replica_replaces_a_primary_that_accepts_no_connections(sync, spares_rep
 
 @BOTH_MODES
 def test_replica_replaces_a_failed_primary_that_answers_briefly_and_then_accepts_no_connections(sync, monkeypatch):
+    """Liveness rule: see `test_replica_replaces_a_primary_that_accepts_no_connections`."""
     shard = Shard(sync_eligible=sync)
     views = [voter.cluster.members[shard.primary.id] for voter in shard.voters]
     shard.configure(shard.replica, replica_no_failover=True)
@@ -243,6 +259,9 @@ def test_primary_that_is_isolated_together_with_its_replica_keeps_its_role():
 
 
 def test_failed_primary_that_reaches_a_majority_again_stops_no_other_shard():
+    """Liveness rule: A failed primary that a majority reaches again counts as failed nowhere (`gossip/detector.py`).
+    Otherwise one node that cannot reach it keeps its own slots down.
+    """
     shard = Shard(sync_eligible=False)
     shard.replica.kill()
     shard.isolate(shard.primary)
@@ -254,6 +273,9 @@ def test_failed_primary_that_reaches_a_majority_again_stops_no_other_shard():
 
 @BOTH_MODES
 def test_primary_learns_of_a_successor_that_it_cannot_reach(sync):
+    """Liveness rule: A voter that is down is sent the claims of the primaries that it cannot reach (`claims.py`).
+    Otherwise it stays down after a failover that it has missed.
+    """
     shard = Shard(shards=5, sync_eligible=sync)
     bystander = shard.voters[0]
     separate(shard, bystander, shard.replica)
@@ -291,6 +313,9 @@ def test_primary_without_a_majority_votes_while_its_replicas_follow_it():
 
 
 def test_replica_that_missed_its_primarys_epoch_is_elected():
+    """Liveness rule: A replica that has missed its primary's config epoch is sent an UPDATE (`claims.py`). Otherwise
+    every voter refuses its outdated claim.
+    """
     shard = Shard(sync_eligible=False)
     separate(shard, shard.replica, shard.primary, *shard.others)
     previous_epoch = shard.primary.cluster.myself.config_epoch

@@ -48,6 +48,9 @@ def ask_for_failover(world: CheckedWorld, replica: SimNode) -> None:
 
 @pytest.mark.parametrize("count", [1, 6], ids=["one primary", "all nodes"])
 def test_restarted_primary_serves_once_it_has_revalidated(count: int) -> None:
+    """Liveness rule: After two rounds of answers, a restarted primary does not wait for the rest of the delay. Otherwise
+    every restart of a primary stops its shard for 2 s.
+    """
     world, nodes, primary, _ = start_durable_cluster()
     restart(world, nodes[:count])
     world.run_until(lambda: count_serving(nodes[:3]) == 3, QUICK_MS)
@@ -63,6 +66,9 @@ def test_restarted_synchronous_primary_acknowledges_writes_once_it_has_revalidat
 
 @pytest.mark.parametrize("obstacle", ["silent", "without leases"])
 def test_restarted_primary_keeps_the_delay_if_a_member_cannot_confirm_it(obstacle: str) -> None:
+    """Compatibility rule: With a Redis or Valkey node in the cluster, a restarted primary that has replicas waits the
+    whole 2 s. Otherwise its answers count as if it honoured a lease.
+    """
     world, nodes, primary, _ = start_durable_cluster()
     bystander = replicas_of(nodes, nodes[1])[0]
     if obstacle == "silent":
@@ -74,7 +80,11 @@ def test_restarted_primary_keeps_the_delay_if_a_member_cannot_confirm_it(obstacl
 
 
 def test_restarted_primary_keeps_the_delay_while_its_replica_loads() -> None:
-    """Until a replica has loaded its AOF, its offset may be too low."""
+    """Safety rule: A restarted primary ends its delay of 2 s early only if all members know leases, and no replica is
+    loading (`rejoining.py`). Otherwise it serves before it knows how much data a replica has.
+
+    Until a replica has loaded its AOF, its offset may be too low.
+    """
     world, _, primary, replica = start_durable_cluster()
     replica.load_ms = 1500
     restart(world, [primary, replica])
@@ -83,7 +93,11 @@ def test_restarted_primary_keeps_the_delay_while_its_replica_loads() -> None:
 
 @pytest.mark.parametrize("seed", range(12))
 def test_cluster_that_is_stopped_during_a_failover_serves_soon_after_its_restart(seed: int) -> None:
-    """The seed also chooses the moment: from the request to just after the replica's promotion."""
+    """Liveness rule: A restarted replica reports that it no longer stands (NOT_STANDING), which ends the votes for it.
+    Otherwise a cluster that was stopped during a failover stays down until those votes expire.
+
+    The seed also chooses the moment: from the request to just after the replica's promotion.
+    """
     world, nodes, primary, replica = start_durable_cluster(seed)
     moments = [
         lambda: primary.cluster.manual_failover.paused,
@@ -101,7 +115,11 @@ def test_cluster_that_is_stopped_during_a_failover_serves_soon_after_its_restart
 
 
 def test_primary_saves_its_agreement_to_a_failover_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The request arrives on both links, and clients wait for every save."""
+    """Liveness rule: A repeated request for a manual failover only extends the pause. Otherwise clients wait for up to
+    three more fsyncs.
+
+    The request arrives on both links, and clients wait for every save.
+    """
     world, _, primary, replica = start_durable_cluster()
     effects: list[object] = []
     apply_effect = primary._apply_effect

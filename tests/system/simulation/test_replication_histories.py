@@ -71,6 +71,9 @@ def test_replica_that_follows_its_primary_to_another_shard_is_not_elected_there(
 
 
 def test_unsynced_replica_is_not_elected_even_alone_or_after_a_restart() -> None:
+    """Safety rule: A replica needs data of its shard's history to stand. One from another shard advertises offset 0, and
+    of diverged histories only the common part counts (`roles.py`). Otherwise another shard's data replaces this one's.
+    """
     world, named = start_two_shards(9)
     primary, replica, guest = named["A"], named["a"], named["c"]
     guest.full_sync_ms, guest.durable = 60_000, True
@@ -119,7 +122,11 @@ def test_unreplicated_writes_of_a_former_primary_do_not_count_in_elections() -> 
 
 
 def test_replica_does_not_copy_a_former_primary_that_has_joined_another_shard() -> None:
-    """After a partition, its replication link can recover sooner than the cluster bus."""
+    """Safety rule: A node refuses a replica that expects it in another shard. Both must be hashslot nodes. Otherwise a
+    replica that has missed the move takes another shard's data for its own.
+
+    After a partition, its replication link can recover sooner than the cluster bus.
+    """
     world, named = start_two_shards(3)
     former, late, successor = named["A"], named["a"], named["b"]
     successor.apply_effects(successor.cluster.operations.replicate(former.id, True, world.now_ms))

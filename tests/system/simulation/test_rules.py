@@ -1,11 +1,11 @@
-"""Every safety rule in docs/internals/rules.md names a test. That test must fail while the rule is disabled."""
+"""A test whose docstring states a safety rule must fail while that rule is disabled."""
 
 from __future__ import annotations
 
+import ast
 import importlib
 import inspect
 import itertools
-import re
 from contextlib import ExitStack
 from unittest.mock import patch
 
@@ -42,27 +42,14 @@ from tests.support.disabling import returning, unchecked, without
 from tests.support.tools import ROOT
 from tests.system.simulation.shards import Shard
 
-ROWS = [
-    (kind, name)
-    for kind, row in re.findall(
-        r"^\| (safety|liveness|compatibility) \|(.*)$", (ROOT / "docs/internals/rules.md").read_text(), re.M
-    )
-    for name in re.findall(r"`(test_\w+)`", row) or ["a rule without a test"]
-]
-TEST_FILES = {
-    name: path
-    for directory in (
-        "system/simulation",
-        "cluster",
-        "node/replication",
-        "node/migration",
-        "node/net",
-        "system/faults",
-        "gossip",
-    )
+SAFETY_TESTS = {
+    function.name: path
+    for directory in ("system/simulation", "cluster")
     for path in sorted((ROOT / "tests" / directory).rglob("test_*.py"))
-    for name in re.findall(r"^(?:async )?def (test_\w+)", path.read_text(), re.M)
+    for function in ast.parse(path.read_text(encoding="utf-8")).body
+    if isinstance(function, ast.FunctionDef) and "Safety rule:" in (ast.get_docstring(function) or "")
 }
+"""The file of each simulated test that states a safety rule."""
 
 
 def granting(condition, function="_denial_reason"):
@@ -397,7 +384,7 @@ SELF_CHECKING = {"test_broken_rule_is_detected"}
 
 def run_test(name):
     """Call the test `name` with each of its sets of parameters."""
-    module = importlib.import_module(".".join(TEST_FILES[name].relative_to(ROOT).with_suffix("").parts))
+    module = importlib.import_module(".".join(SAFETY_TESTS[name].relative_to(ROOT).with_suffix("").parts))
     function, choices = getattr(module, name), []
     for mark in getattr(function, "pytestmark", ()):
         if mark.name == "parametrize":
@@ -410,11 +397,8 @@ def run_test(name):
         function(**arguments, **({"shard": Shard()} if "shard" in inspect.signature(function).parameters else {}))
 
 
-def test_page_names_existing_tests_and_each_simulated_safety_rule_can_be_disabled():
-    assert {name for _, name in ROWS} <= TEST_FILES.keys()
-    directories = {ROOT / "tests/system/simulation", ROOT / "tests/cluster"}
-    simulated = {name for kind, name in ROWS if kind == "safety" and directories & set(TEST_FILES[name].parents)}
-    assert simulated - SELF_CHECKING == DISABLED.keys()
+def test_each_simulated_safety_rule_can_be_disabled():
+    assert SAFETY_TESTS.keys() - SELF_CHECKING == DISABLED.keys()
 
 
 @pytest.mark.parametrize("name", DISABLED)

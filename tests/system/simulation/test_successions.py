@@ -43,6 +43,9 @@ def promote(shard: Shard, replica: FaultRunNode, mode: FailoverMode = FailoverMo
 
 
 def test_winner_waits_for_a_predecessor_whose_first_claim_it_has_missed(shard: Shard) -> None:
+    """Safety rule: A synchronous winner waits even for a predecessor whose last claim has none of its slots. Otherwise
+    the predecessor serves stale reads of slots that it has received since.
+    """
     world, (primary, replica) = shard.world, add_empty_shard(shard)
     slot, send = SLOTS[0] + 1, primary._send
     primary._send = lambda link, message: primary.cluster.myself.owns_slots or send(link, message)
@@ -56,6 +59,7 @@ def test_winner_waits_for_a_predecessor_whose_first_claim_it_has_missed(shard: S
 
 
 def test_winner_waits_for_an_earlier_primary_whose_promotion_it_has_missed() -> None:
+    """Safety rule: see `test_winner_waits_for_the_lease_that_its_predecessor_was_waiting_for`."""
     shard = Shard(replicas=2)
     world, earlier, (last,) = shard.world, shard.replica, shard.siblings
     raise_timeouts(shard)
@@ -75,6 +79,7 @@ def test_winner_waits_for_an_earlier_primary_whose_promotion_it_has_missed() -> 
 
 
 def test_restarted_winner_waits_for_every_earlier_primary() -> None:
+    """Safety rule: see `test_winner_waits_for_the_lease_that_its_predecessor_was_waiting_for`."""
     shard = Shard(replicas=2)
     world, first, (second,) = shard.world, shard.replica, shard.siblings
     raise_timeouts(shard)
@@ -104,6 +109,9 @@ def replace_empty_primary_unnoticed(shard: Shard) -> tuple[FaultRunNode, FaultRu
 
 
 def test_replaced_primary_without_slots_does_not_fence_its_successor(shard: Shard) -> None:
+    """Safety rule: A primary without slots is fenced too, if another node of its shard may hold a later sync epoch
+    (`sync_epochs.py`). Otherwise it fences its successor, and the shard's first slots lose their keys.
+    """
     world, (former, successor) = shard.world, replace_empty_primary_unnoticed(shard)
     move_slots(shard.primary, successor, FIRST_SLOT)
     world.run(2 * TIMEOUT_MS)
@@ -128,6 +136,9 @@ def test_replaced_primary_without_slots_serves_again_when_its_successor_has_gone
 
 
 def test_primary_without_slots_that_restarts_empty_serves_a_slot_that_arrives_at_once(shard: Shard) -> None:
+    """Liveness rule: The primary of a shard that neither owns nor imports slots has no data to lose, and keeps the epoch
+    that it won. Otherwise a slot that arrives just after its restart fences it for good.
+    """
     (primary,) = add_primaries(shard, 1)
     shard.world.run_until(lambda: bool(primary.cluster.sync.confirmed), LONG_MS)
     primary.durable = False
@@ -140,6 +151,7 @@ def test_primary_without_slots_that_restarts_empty_serves_a_slot_that_arrives_at
 
 
 def test_primary_that_restarts_empty_during_its_first_import_is_fenced(shard: Shard) -> None:
+    """Liveness rule: see `test_primary_without_slots_that_restarts_empty_serves_a_slot_that_arrives_at_once`."""
     primary, replica = add_empty_shard(shard)
     run_setslot(primary, SLOTS[0], SlotAction.IMPORTING, shard.primary)
     replica.pause()

@@ -47,6 +47,9 @@ def lose_zone(shard: Shard) -> list[FaultRunNode]:
 
 @pytest.mark.parametrize("shards", [1, 2, 3])
 def test_planned_failovers_need_no_answer_from_failed_replicas(shards: int) -> None:
+    """Liveness rule: A successor with its predecessor's standing answers for its shard at once. Otherwise a planned
+    failover waits for a failed replica.
+    """
     shard = Shard(replicas=2, shards=shards)
     lose_zone(shard)
     for successors in ([replicas[0] for replicas in shard.list_replicas()], [shard.primary, *shard.voters]):
@@ -59,6 +62,9 @@ def test_planned_failovers_need_no_answer_from_failed_replicas(shards: int) -> N
 
 @pytest.mark.parametrize("uptime_ms", [0, 3 * TIMEOUT_MS])
 def test_manual_failovers_that_split_the_votes_end_before_a_lease_is_lost(uptime_ms: int) -> None:
+    """Liveness rule: After manual failovers have split the votes, their replicas try again in turn, 100 ms apart.
+    Otherwise two shards that fail over together lose their leases, and answer CLUSTERDOWN.
+    """
     shard = Shard(shards=2)
     shard.world.run(uptime_ms)  # Later, the leases rest on pings alone.
     primaries, successors = [shard.primary, *shard.voters], [replicas[0] for replicas in shard.list_replicas()]
@@ -95,6 +101,9 @@ def deny_own_replica(core: ClusterCore, candidate: Member, *_: object) -> str:
 
 
 def test_manual_failover_waits_for_the_removal_of_a_stalled_sibling_and_loses_no_reply() -> None:
+    """Liveness rule: Until it has announced its pause, the primary of a manual failover can remove a replica from its
+    set. Otherwise a stalled sibling makes the failover time out.
+    """
     shard = Shard(replicas=2)
     shard.siblings[0].pause()
     assert not shard.write(shard.primary, 50)
@@ -105,6 +114,9 @@ def test_manual_failover_waits_for_the_removal_of_a_stalled_sibling_and_loses_no
 
 
 def test_winner_of_a_manual_failover_holds_clients_until_it_serves(shard: Shard) -> None:
+    """Liveness rule: The winner of a manual failover holds its clients for up to `T`/4, until it may serve. Otherwise
+    redirected clients get CLUSTERDOWN during its first round.
+    """
     shard.world.set_network_faults(NetworkFaults(delay_ms=(5, 10)))
     shard.fail_over(shard.replica)
     winner, limits = shard.replica.cluster, set()
@@ -155,6 +167,9 @@ def promote_unconfirmed(shard: Shard) -> None:
 
 
 def test_heir_keeps_the_promises_of_its_predecessor(shard: Shard) -> None:
+    """Safety rule: A primary that steps down passes its standing to its successor only together with its records.
+    Otherwise the successor breaks its promises.
+    """
     promote_unconfirmed(shard)
     other = shard.voters[0].cluster
     promise = ShardRecord(other.shard_name, other.sync.won, shard.next_epoch(shard.voters[0], other.sync.won))
@@ -164,6 +179,9 @@ def test_heir_keeps_the_promises_of_its_predecessor(shard: Shard) -> None:
 
 
 def test_standing_is_inherited_only_once_and_only_by_the_heir(shard: Shard) -> None:
+    """Safety rule: Standing passes to one node, once, and only if no other primary came between. Otherwise two nodes
+    answer for one shard.
+    """
     promote_unconfirmed(shard)
     old, sync = shard.primary.cluster.sync, shard.replica.cluster.sync
     offer = {"won": old.won, "records": tuple(old.records.values())}
@@ -174,6 +192,9 @@ def test_standing_is_inherited_only_once_and_only_by_the_heir(shard: Shard) -> N
 
 
 def test_failover_from_a_primary_without_standing_is_refused_if_the_successor_would_wait() -> None:
+    """Liveness rule: A planned failover is refused if the successor would wait for failed nodes. Otherwise it stops a
+    healthy shard.
+    """
     shard = Shard(replicas=2, shards=1)
     (dead,) = lose_zone(shard)
     primary = shard.replica.cluster.myself.primary
@@ -184,6 +205,9 @@ def test_failover_from_a_primary_without_standing_is_refused_if_the_successor_wo
 
 
 def test_replica_outside_a_full_set_joins_it_for_a_planned_failover() -> None:
+    """Liveness rule: The replica of a planned failover joins the set even if that is full. Otherwise writes pause, and
+    the failover times out.
+    """
     shard = Shard(replicas=2)
     shard.configure(target_sync_replicas=1)
     shard.world.run(1000)
@@ -228,6 +252,9 @@ def joins_under_writes(shard: Shard, find_lag_ms: Callable[[int], int]) -> int |
 
 @pytest.mark.parametrize("lag_ms", [250, 400])
 def test_distant_replica_joins_while_clients_write(shard: Shard, lag_ms: int) -> None:
+    """Liveness rule: A replica joins the set once its lag has stopped shrinking, if that is at most half a second.
+    Otherwise while clients write, a distant replica never joins, and the shard has one copy.
+    """
     assert joins_under_writes(shard, lambda _: lag_ms) == lag_ms
     assert shard.write(shard.primary, TIMEOUT_MS) and shard.world.are_all_replicas_in_sync()
 
@@ -244,6 +271,9 @@ def test_replica_that_is_catching_up_is_not_waited_for_until_it_is_close(shard: 
 
 
 def test_mode_that_cannot_be_turned_on_yet_says_so_and_stops_no_shard() -> None:
+    """Liveness rule: While failed nodes block a cluster's first sync epoch, its primaries serve asynchronously. Otherwise
+    turning the mode on stops the cluster at the next failover.
+    """
     shard = Shard(sync_eligible=False)
     dead = [replicas[0] for replicas in shard.list_replicas()[1:]]
     for host in dead:
@@ -269,6 +299,9 @@ def test_min_sync_replicas_refuses_writes_until_the_mode_is_on() -> None:
 
 
 def test_primary_that_restarts_with_the_mode_off_passes_the_fence_first(shard: Shard) -> None:
+    """Safety rule: The primary of a synchronous shard passes the fence even if its own setting is off. Otherwise it
+    restarts empty, and turns the mode off.
+    """
     shard.replica.pause()
     shard.primary.kill()
     shard.primary.settings = replace(shard.primary.settings, sync_eligible=False)
@@ -306,6 +339,9 @@ def test_pending_primary_names_the_nodes_that_it_waits_for_and_takeover_ends_the
 
 
 def test_replica_that_was_removed_while_it_was_down_learns_that_from_other_nodes(shard: Shard) -> None:
+    """Liveness rule: A replica that has lost its primary reads its shard's record from other nodes. Otherwise it stands
+    for ever, and does not log why it loses.
+    """
     shard.replica.durable = True
     shard.replica.kill()
     assert shard.write(shard.primary, TIMEOUT_MS)
@@ -337,6 +373,9 @@ def record_link_checks(host: FaultRunNode) -> list[int]:
 
 @pytest.mark.parametrize("is_synchronous", [True, False])
 def test_replica_checks_its_link_when_its_primary_fails_and_when_it_returns(is_synchronous: bool) -> None:
+    """Liveness rule: A replica replaces a silent link when its primary fails, returns or has restarted
+    (`primary_link.py`). Otherwise the shard has one copy until `repl-timeout`.
+    """
     shard = Shard(sync_eligible=is_synchronous, replica_no_failover=True)
     checks = record_link_checks(shard.replica)
     shard.world.run(2 * TIMEOUT_MS)
@@ -360,7 +399,11 @@ def test_replica_checks_its_link_when_its_primary_restarts_without_being_flagged
 
 @pytest.mark.parametrize("loses_its_primary", [False, True])
 def test_member_migrates_to_an_orphaned_primary_only_while_its_link_is_up(loses_its_primary: bool) -> None:
-    """Its primary and its sibling may have died just before the move, which would then erase the last copy."""
+    """Safety rule: A member migrates to an orphaned primary only while its link is up, and another member remains
+    (`replica_migration.py`). Otherwise its full sync erases the last copy.
+
+    Its primary and its sibling may have died just before the move, which would then erase the last copy.
+    """
     shard = Shard(replicas=2)
     world, (orphans, *donors) = shard.world, shard.list_replicas()
     migrant = min(donors[0] + donors[1], key=lambda host: host.id)

@@ -39,6 +39,9 @@ def serves(host: FaultRunNode) -> bool:
 
 
 def test_reply_waits_for_the_in_sync_set(shard: Shard) -> None:
+    """Safety rule: No reply reveals data beyond the offset that the whole set has. Otherwise an acknowledged write dies
+    with the primary.
+    """
     shard.replica.pause()
     assert not shard.write(shard.primary, 50)
     shard.replica.resume()
@@ -47,6 +50,9 @@ def test_reply_waits_for_the_in_sync_set(shard: Shard) -> None:
 
 
 def test_replica_is_waited_for_until_a_majority_has_removed_it(shard: Shard) -> None:
+    """Safety rule: A replica is waited for until a majority has saved an epoch without it. Otherwise it is elected
+    without the later writes.
+    """
     shard.isolate(shard.primary)
     shard.primary.on_sync_ack(shard.replica.cluster.sync.link, None)
     assert not shard.write(shard.primary, LONG_MS)
@@ -54,6 +60,9 @@ def test_replica_is_waited_for_until_a_majority_has_removed_it(shard: Shard) -> 
 
 
 def test_new_primary_acknowledges_nothing_while_its_predecessor_is_electable(shard: Shard) -> None:
+    """Safety rule: A primary commits nothing until a majority has saved the end of the inheritance of an earlier in-sync
+    set. Otherwise an earlier member is elected without the new writes.
+    """
     shard.primary.durable = True
     shard.primary.kill()
     shard.world.run_until(lambda: serves(shard.replica), 3 * TIMEOUT_MS)
@@ -65,6 +74,9 @@ def test_new_primary_acknowledges_nothing_while_its_predecessor_is_electable(sha
 
 
 def test_replica_joins_only_with_the_committed_data(shard: Shard) -> None:
+    """Safety rule: A replica is waited for first, and named a member once it has the committed offset. Otherwise it is
+    elected without earlier writes.
+    """
     cluster = shard.primary.cluster
     link = cluster.sync.counted.pop(shard.replica.id).link
     cluster.stream_end += 1  # A write that the primary has committed alone since the last tick.
@@ -77,6 +89,9 @@ def test_replica_joins_only_with_the_committed_data(shard: Shard) -> None:
 
 
 def test_removed_replica_is_not_elected(shard: Shard) -> None:
+    """Safety rule: Only a replica that holds the last epoch stands or gets votes. Otherwise a removed replica takes the
+    slots.
+    """
     shard.drop_replica()
     shard.primary.durable = True
     shard.primary.kill()
@@ -89,6 +104,9 @@ def test_removed_replica_is_not_elected(shard: Shard) -> None:
 
 
 def test_primary_that_lost_its_data_waits_without_limit(shard: Shard) -> None:
+    """Safety rule: Only a primary that holds the last epoch wins the next (the *fence*). Otherwise a primary without the
+    data serves after a timeout.
+    """
     shard.replica.pause()
     shard.primary.kill()
     shard.primary.start()
@@ -100,6 +118,7 @@ def test_primary_that_lost_its_data_waits_without_limit(shard: Shard) -> None:
 
 
 def test_node_that_restarts_without_its_data_leaves_the_set(shard: Shard) -> None:
+    """Safety rule: A node that restarts without its data holds no epoch. Otherwise an empty member is elected."""
     shard.primary.kill()
     shard.replica.kill()
     shard.replica.start()
@@ -108,12 +127,14 @@ def test_node_that_restarts_without_its_data_leaves_the_set(shard: Shard) -> Non
 
 
 def test_replica_does_not_copy_a_primary_of_an_earlier_epoch(shard: Shard) -> None:
+    """Safety rule: A replica does not copy a primary of an earlier epoch. Otherwise the last good copy is overwritten."""
     assert in_sync_set.may_sync_from_primary(shard.replica.cluster)
     shard.replica.cluster.sync.held = shard.next_epoch(shard.replica)
     assert not shard.replica.connect_to_primary(shard.primary, is_full=True)
 
 
 def test_replica_in_a_full_sync_is_not_elected(shard: Shard) -> None:
+    """Safety rule: A replica gives up its epoch before a full sync. Otherwise it is elected with part of the data."""
     assert shard.replica.connect_to_primary(shard.primary, is_full=True)
     shard.primary.kill()
     shard.world.run(LONG_MS)
@@ -121,6 +142,9 @@ def test_replica_in_a_full_sync_is_not_elected(shard: Shard) -> None:
 
 
 def test_membership_is_bound_to_one_link(shard: Shard) -> None:
+    """Safety rule: Membership is bound to one replication link. Otherwise a late message makes a replica a member with
+    other data.
+    """
     cluster = shard.replica.cluster
     late_status = sync_epochs.build_status(shard.primary.cluster, with_records=False)
     assert shard.replica.connect_to_primary(shard.primary, is_full=True)
@@ -130,6 +154,9 @@ def test_membership_is_bound_to_one_link(shard: Shard) -> None:
 
 
 def test_promise_binds_the_voter(shard: Shard) -> None:
+    """Safety rule: A node confirms no epoch below one that it has promised. Otherwise a removal and a promotion both
+    succeed.
+    """
     lower = shard.next_epoch(shard.primary)
     higher = shard.next_epoch(shard.primary, lower)
     won = shard.primary.cluster.sync.won
@@ -138,6 +165,9 @@ def test_promise_binds_the_voter(shard: Shard) -> None:
 
 
 def test_promises_survive_a_restart(shard: Shard) -> None:
+    """Safety rule: State is saved before any message that depends on it is sent (`gossip/outbox.py`). Otherwise a
+    restarted node votes twice, breaks a promise, or believes an old claim.
+    """
     voter, won = shard.voters[0], shard.primary.cluster.sync.won
     record = shard.tell(voter, shard.primary, held=won, won=won, asked=shard.next_epoch(shard.primary))
     voter.apply_effects(voter.cluster.outbox.finish())
@@ -148,6 +178,9 @@ def test_promises_survive_a_restart(shard: Shard) -> None:
 
 
 def test_new_voter_takes_over_the_records_of_others(shard: Shard) -> None:
+    """Safety rule: A new voter takes over the records of those who confirm it. Otherwise it breaks its predecessor's
+    promises.
+    """
     late = next(host for host in shard.others if host.following[0] == shard.voters[0].id)
     name, cluster = shard.primary.cluster.shard_name, late.cluster
     shard.voters[0].kill()
@@ -159,6 +192,9 @@ def test_new_voter_takes_over_the_records_of_others(shard: Shard) -> None:
 
 
 def test_answer_of_a_primary_that_is_not_established_does_not_count(shard: Shard) -> None:
+    """Safety rule: Until a new voter has taken over the records of those who confirm it, its shard answers only through
+    all its nodes. Otherwise two majorities share no node that remembers.
+    """
     promise, voter = shard.open_round(), shard.voters[0]
     answer = {"won": voter.cluster.sync.won, "records": (promise,)}
     shard.tell(shard.primary, voter, **answer)
@@ -168,6 +204,9 @@ def test_answer_of_a_primary_that_is_not_established_does_not_count(shard: Shard
 
 
 def test_answer_of_a_replaced_voter_does_not_count(shard: Shard) -> None:
+    """Safety rule: An answer is void if another shows that its sender was replaced. Otherwise a shard answers through
+    both its primaries.
+    """
     promise, voter = shard.open_round(), shard.voters[0]
     name, won = voter.cluster.shard_name, voter.cluster.sync.won
     later = shard.next_epoch(shard.replica, won)
@@ -177,6 +216,9 @@ def test_answer_of_a_replaced_voter_does_not_count(shard: Shard) -> None:
 
 
 def test_new_primary_waits_for_the_lease_of_one_that_may_still_serve_reads(shard: Shard) -> None:
+    """Safety rule: After a manual failover, the winner waits for the old primary's lease. Otherwise the old primary
+    serves stale reads.
+    """
     shard.replica.apply_effects(shard.replica.cluster.operations.failover(FailoverMode.DEFAULT, shard.replica.now_ms))
     while not shard.replica.cluster.election.primary:
         shard.world.run(1)
@@ -186,6 +228,9 @@ def test_new_primary_waits_for_the_lease_of_one_that_may_still_serve_reads(shard
 
 
 def test_deposed_primary_wins_no_slot_back(shard: Shard) -> None:
+    """Liveness rule: A primary outside the set wins no slot back, whatever its config epoch. Otherwise the slots go to a
+    node that cannot serve them.
+    """
     shard.isolate(shard.primary)
     shard.world.run_until(lambda: shard.write(shard.replica), 2 * TIMEOUT_MS)
     cluster, role_changes = shard.primary.cluster, shard.replica.role_changes
@@ -209,6 +254,9 @@ def test_deposed_primary_is_assigned_only_slots_that_have_no_owner(shard: Shard)
 
 
 def test_primary_yields_to_a_successor_that_it_last_saw_outside_the_set(shard: Shard) -> None:
+    """Safety rule: Until it wins another sync epoch, a primary yields to a member of its set, even if that member's last
+    status is from before it joined. Otherwise a replaced primary outbids its successor.
+    """
     shard.isolate(shard.primary)
     shard.world.run_until(lambda: shard.write(shard.replica), 2 * TIMEOUT_MS)
     successor = shard.primary.cluster.members[shard.replica.id]
@@ -223,6 +271,9 @@ def test_primary_yields_to_a_successor_that_it_last_saw_outside_the_set(shard: S
 
 
 def test_restarted_primary_keeps_its_slots_and_its_epoch_and_is_not_copied_until_it_is_confirmed(shard: Shard) -> None:
+    """Safety rule: Until it is confirmed, a primary changes neither its offset, its slots nor its epoch. Otherwise its
+    replica copies the older data, or an export leaves that replica's keys behind.
+    """
     shard.replica.pause()
     shard.primary.kill()
     shard.primary.start()
@@ -277,6 +328,9 @@ def test_writes_resume_within_the_timeout_and_the_copy_returns(shard: Shard, vic
 
 
 def test_whole_cluster_restarts_unaided(shard: Shard) -> None:
+    """Liveness rule: Epochs and the place of the data are in nodes.conf. Otherwise a restart of the whole cluster needs
+    an operator.
+    """
     for host in shard.world.hosts:
         host.durable = True
         host.kill(silent=True)
@@ -287,6 +341,9 @@ def test_whole_cluster_restarts_unaided(shard: Shard) -> None:
 
 
 def test_takeover_revives_a_shard_whose_in_sync_set_is_gone(shard: Shard) -> None:
+    """Liveness rule: CLUSTER FAILOVER TAKEOVER overrides the fence, and lets a primary without a majority answer for its
+    shard. Otherwise a shard that has lost its whole set stays down.
+    """
     shard.drop_replica()
     shard.primary.kill()
     shard.replica.resume()

@@ -54,6 +54,9 @@ def send_status(host: FaultRunNode, sender: FaultRunNode, **fields: object) -> N
 
 
 def test_shards_that_join_during_a_partition_create_no_second_majority() -> None:
+    """Safety rule: Majorities are counted over a numbered list of shards, which only a majority of the present list
+    changes. Otherwise a primary that gives slots to new shards during a partition creates a second majority.
+    """
     shard = Shard(require_full_coverage=False)
     (source, other), new = shard.voters, add_primaries(shard, 2)
     shard.isolate(shard.primary, other)
@@ -68,6 +71,7 @@ def test_shards_that_join_during_a_partition_create_no_second_majority() -> None
 
 
 def test_list_changes_by_one_shard_at_a_time(shard: Shard) -> None:
+    """Safety rule: Consecutive voter lists differ by one shard. Otherwise their majorities need not overlap."""
     number, new = shard.primary.cluster.voters.current.number, add_primaries(shard, 2)
     shard.isolate(*shard.others)
     for target, ranges in zip(new, take_last_slots(shard.primary, 2), strict=True):
@@ -78,6 +82,9 @@ def test_list_changes_by_one_shard_at_a_time(shard: Shard) -> None:
 
 
 def test_removal_that_only_departed_voters_have_saved_still_fences_the_replica() -> None:
+    """Safety rule: A proposer takes over the sync records in its answers, and a node takes them with the list. Otherwise
+    the voters that saved a replica's removal leave, and that replica is elected.
+    """
     shard = Shard(shards=5, allow_replica_migration=False)
     world, leaving, staying = shard.world, shard.voters[:2], shard.voters[2:]
     unaware = [*staying, *(find_replica(shard, host) for host in staying)]
@@ -101,6 +108,7 @@ def test_removal_that_only_departed_voters_have_saved_still_fences_the_replica()
 
 
 def test_node_that_takes_a_list_takes_the_records_with_it(shard: Shard) -> None:
+    """Safety rule: see `test_removal_that_only_departed_voters_have_saved_still_fences_the_replica`."""
     host, sender = shard.voters
     current, epoch = host.cluster.voters.current, shard.next_epoch(shard.primary)
     record = ShardRecord(shard.primary.cluster.shard_name, epoch, epoch)
@@ -111,7 +119,11 @@ def test_node_that_takes_a_list_takes_the_records_with_it(shard: Shard) -> None:
 
 
 def test_proposal_that_may_be_in_force_is_repeated_by_the_next_proposer() -> None:
-    """A voter learns that its proposal has a majority, and stops before it can announce the list."""
+    """Safety rule: A proposer repeats the latest proposal that it learns of, and a node agrees with no ballot below one
+    that it has promised (`voter_rounds.py`). Otherwise two lists have one number.
+
+    A voter learns that its proposal has a majority, and stops before it can announce the list.
+    """
     shard = Shard(require_full_coverage=False)
     world, new = shard.world, add_primaries(shard, 2)
     proposer, *others = sorted([shard.primary, *shard.voters], key=lambda host: host.id)
@@ -132,6 +144,7 @@ def test_proposal_that_may_be_in_force_is_repeated_by_the_next_proposer() -> Non
 
 
 def test_answer_from_a_node_that_has_promised_a_higher_ballot_does_not_count(shard: Shard) -> None:
+    """Safety rule: see `test_proposal_that_may_be_in_force_is_repeated_by_the_next_proposer`."""
     rival, host = sorted(shard.voters, key=lambda voter: voter.id)  # It is not the turn of `host` to propose.
     current, low = host.cluster.voters.current, next_sync_epoch(0, shard.primary.id, is_synchronous=False)
     high = next_sync_epoch(low, rival.id, is_synchronous=False)
@@ -149,6 +162,9 @@ def test_answer_from_a_node_that_has_promised_a_higher_ballot_does_not_count(sha
 
 
 def test_answer_under_a_newer_list_renews_no_lease(shard: Shard) -> None:
+    """Safety rule: An answer from a node with a newer list renews no lease. Otherwise an outdated majority keeps a
+    replaced primary serving.
+    """
     cluster = shard.primary.cluster
     assert lease.expiry_ms(cluster) > shard.primary.now_ms
     cluster.lease.granted_ms = 0
@@ -160,6 +176,9 @@ def test_answer_under_a_newer_list_renews_no_lease(shard: Shard) -> None:
 
 @pytest.mark.parametrize("restarts", [False, True])
 def test_winner_that_has_just_taken_a_list_waits_for_the_lease_of_its_predecessor(shard: Shard, restarts: bool) -> None:
+    """Safety rule: A winner that has taken a list within `T` waits out its predecessor's lease, also after a restart.
+    Otherwise that lease rests on an older list, whose majority has not voted.
+    """
     world, winner = shard.world, shard.replica
     shard.configure(node_timeout_ms=3 * TIMEOUT_MS)
     winner.settings = winner.cluster.settings
@@ -191,14 +210,26 @@ def fail_over_twice(mode: FailoverMode) -> None:
 
 
 def test_primary_that_waits_for_the_lease_of_its_predecessor_does_not_hand_over() -> None:
+    """Safety rule: A primary that waits for its predecessor's lease refuses a manual failover. Otherwise its successor
+    serves during that lease.
+    """
     fail_over_twice(FailoverMode.DEFAULT)
 
 
 def test_winner_waits_for_the_lease_that_its_predecessor_was_waiting_for() -> None:
+    """Safety rule: Unless its predecessor agreed to the failover or was seen to serve, a synchronous winner also waits
+    until every other node of its shard has answered as a replica or as fenced (`restarts.py`). So does a winner that
+    restarts during its wait. Otherwise after two forced failovers, the second winner serves during the first primary's
+    lease.
+    """
     fail_over_twice(FailoverMode.FORCE)
 
 
 def test_emptied_shard_votes_until_it_is_unlisted() -> None:
+    """Safety rule: A shard without slots votes until it is unlisted. Until then its nodes do not migrate, and its primary
+    refuses REPLICATE and RESET, as other nodes refuse to FORGET it. Otherwise two shards become one, and no majority
+    remains.
+    """
     shard = Shard(shards=2)
     world, (leaving,) = shard.world, shard.voters
     name, operations = leaving.cluster.shard_name, leaving.cluster.operations
@@ -218,6 +249,9 @@ def test_emptied_shard_votes_until_it_is_unlisted() -> None:
 
 
 def test_used_node_does_not_impose_the_list_of_another_cluster(shard: Shard) -> None:
+    """Safety rule: A voter list of another generation is taken only from a shard with slots, and only if it names one.
+    Otherwise a node that was used before imposes the voters of another cluster.
+    """
     listed, used = get_listed(shard.primary), shard.replica
     used.cluster.voters.current = VoterList(2**60, 99, (random_id(shard.world.random),))
     used.apply_effects(used.cluster.operations.save_config(used.now_ms))
@@ -245,6 +279,9 @@ def forget_nodes(host: FaultRunNode, *forgotten: FaultRunNode) -> None:
 
 
 def test_forgetting_a_spare_node_gives_up_no_shard_that_has_not_been_met() -> None:
+    """Safety rule: FORGET gives up only the shard of the forgotten node. Otherwise a voter that has yet to meet new
+    shards unlists them without agreement.
+    """
     shard = Shard(require_full_coverage=False, allow_replica_migration=False)
     world, away, (spare,) = shard.world, shard.voters[0], add_primaries(shard, 1)
     generation = away.cluster.voters.current.generation
@@ -266,7 +303,11 @@ def test_forgetting_a_spare_node_gives_up_no_shard_that_has_not_been_met() -> No
 
 
 def test_shard_whose_known_nodes_are_forgotten_stays_listed_while_another_node_has_a_majority() -> None:
-    """All nodes of a shard are replaced, so a voter that has missed that sees the shard disappear."""
+    """Safety rule: No shard is unlisted without agreement while a working node with the same list has a majority.
+    Otherwise a voter that returns from a partition unlists a shard whose nodes have been replaced.
+
+    All nodes of a shard are replaced, so a voter that has missed that sees the shard disappear.
+    """
     shard = Shard(shards=5, require_full_coverage=False, allow_replica_migration=False)
     world, (away, other, *_) = shard.world, shard.voters
     before = away.cluster.voters.current
@@ -293,6 +334,9 @@ def test_shard_whose_known_nodes_are_forgotten_stays_listed_while_another_node_h
 
 @pytest.mark.parametrize("delay_ms", [(200, 300), (300, 900)])
 def test_voters_agree_on_a_list_although_a_round_takes_longer_than_a_turn(delay_ms: tuple[int, int]) -> None:
+    """Liveness rule: A voter waits twice as long after each round that it loses, up to a limit (`voter_rounds.py`).
+    Otherwise on slow disks or networks, the voters keep outbidding each other, and the list never changes.
+    """
     world = SyncFaultRun(1)
     world.settings["node_timeout_ms"] = LONG_TIMEOUT_MS
     world.network.faults.delay_ms = delay_ms
@@ -301,7 +345,11 @@ def test_voters_agree_on_a_list_although_a_round_takes_longer_than_a_turn(delay_
 
 
 def test_list_follows_the_owners_and_every_shard_fails_over() -> None:
-    """One shard becomes three, and then one again."""
+    """Liveness rule: The voter list follows the owners, but makes no change that would leave it without a working
+    majority. Otherwise removing an emptied shard stops a cluster in which another has failed.
+
+    One shard becomes three, and then one again.
+    """
     shard = Shard(shards=1)
     world, new = shard.world, add_primaries(shard, 2)
     for target, ranges in zip(new, take_last_slots(shard.primary, 2), strict=True):
@@ -347,6 +395,9 @@ def test_new_primary_serves_as_soon_as_it_has_met_the_listed_shards(shard: Shard
 
 
 def test_list_follows_shards_that_join_while_a_whole_shard_is_down() -> None:
+    """Liveness rule: A voter that has unassigned slots takes the listed shards that it has never met for their owners.
+    Otherwise shards that join while another is down disagree about the owners, and the list stops changing.
+    """
     shard = Shard(require_full_coverage=False)
     world, (source, lost) = shard.world, shard.voters
     for host in (find_replica(shard, lost), lost):
@@ -363,6 +414,7 @@ def test_list_follows_shards_that_join_while_a_whole_shard_is_down() -> None:
 
 
 def test_emptied_shard_stays_while_the_others_need_its_vote() -> None:
+    """Liveness rule: see `test_list_follows_the_owners_and_every_shard_fails_over`."""
     shard = Shard(require_full_coverage=False)
     leaving, failed = shard.voters
     for host in (find_replica(shard, failed), failed):
@@ -380,6 +432,9 @@ def test_emptied_shard_stays_while_the_others_need_its_vote() -> None:
 
 @pytest.mark.parametrize("remedy", ["forget", "add_slots", "takeover"])
 def test_operator_recovers_from_the_loss_of_most_shards(remedy: str) -> None:
+    """Liveness rule: Without a working majority, FORGET of a whole shard and ADDSLOTS or SETSLOT NODE of its slots unlist
+    it, and TAKEOVER lists the owners. Otherwise a cluster that has lost most of its shards for good cannot be repaired.
+    """
     shard = Shard(require_full_coverage=False)
     host, cluster = shard.primary, shard.primary.cluster
     slots = [slot for voter in shard.voters for slot in expand_ranges(cluster.slotmap.ranges_of(voter.id))]
@@ -406,7 +461,10 @@ def test_operator_recovers_from_the_loss_of_most_shards(remedy: str) -> None:
 @pytest.mark.parametrize("wait_ms", [0, 3 * TIMEOUT_MS], ids=["unsuspected", "suspected"])
 @pytest.mark.parametrize("command", ["addslots", "setslot"])
 def test_survivors_recover_after_they_have_shared_the_slots_of_lost_shards(command: str, wait_ms: int) -> None:
-    """No survivor takes the last slot of a shard in its own view, because it has yet to hear of the other's slots."""
+    """Liveness rule: see `test_operator_recovers_from_the_loss_of_most_shards`.
+
+    No survivor takes the last slot of a shard in its own view, because it has yet to hear of the other's slots.
+    """
     shard = Shard(shards=5, require_full_coverage=False)
     world, survivors, lost = shard.world, [shard.primary, shard.voters[0]], shard.voters[1:]
     kept = [take_last_slots(host, 2) for host in lost]
@@ -432,6 +490,10 @@ def test_survivors_recover_after_they_have_shared_the_slots_of_lost_shards(comma
 
 
 def test_owners_vote_while_a_node_knows_no_list(shard: Shard) -> None:
+    """Compatibility rule: The owners vote while a voting shard has a node that knows no list, or no shard is synchronous.
+    Otherwise nodes count different majorities for ever.
+    """
+
     def restart_replica(*, behaves_like_redis):
         shard.replica.kill()
         shard.replica.behaves_like_redis = behaves_like_redis
@@ -449,6 +511,7 @@ def test_owners_vote_while_a_node_knows_no_list(shard: Shard) -> None:
 
 
 def test_owners_vote_while_no_shard_is_synchronous(shard: Shard) -> None:
+    """Compatibility rule: see `test_owners_vote_while_a_node_knows_no_list`."""
     shard.configure(sync_eligible=False)
     shard.world.run_until(lambda: not any(map(get_listed, shard.world.hosts)), 2 * TIMEOUT_MS)
     assert shard.write(shard.primary)

@@ -28,6 +28,10 @@ def start_cluster() -> Shards:
 def test_replaced_primary_redirects_paused_clients_before_it_saves_and_sends_nothing_until_then(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
+    """Liveness rule: In an asynchronous shard, the replaced primary redirects its paused clients before it saves its new
+    role. Its bus messages wait for that save (`node/net/cluster_bus/bus.py`). Otherwise the clients wait for that save,
+    and for the successor's next one.
+    """
     world = start_cluster()
     writer, flusher = pause_primary(world, "SET b new", "FLUSHALL")
     node, bus = world.nodes[ME].node, world.nodes[ME].io.bus

@@ -11,6 +11,9 @@ from tests.support.simulated.shards import Shards
 @pytest.mark.parametrize("sync", ["no", "yes"])
 @pytest.mark.parametrize("timeout_ms", [1, 50, 100])
 def test_cluster_serves_and_fails_over(timeout_ms, sync) -> None:
+    """Liveness rule: A node timeout below 300 ms counts as 300 ms (`settings.py`). Otherwise leases end between two
+    ticks, and a healthy cluster is down.
+    """
     world = Shards(cluster_node_timeout=str(timeout_ms), sync_eligible=sync)
     world.advance(1500)
     for count in range(1, 100):
