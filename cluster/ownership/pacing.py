@@ -8,7 +8,14 @@ cluster needs the news only soon, as if the bus had been a little slower:
 - A node saves a change at once only if no other node could repeat it after a crash, or another relies on that save.
   It saves the others within `SAVE_PERIOD_MS`. A move that adds or removes a voter is saved at once.
 
-docs/internals/ownership.md lists each save and message with its reason.
+For one slot, these saves cannot wait:
+
+- The source's migrating mark, without which the moved keys would seem missing, and its record, which is the commit.
+- The pending handover on the source's replica, which must not serve the slot if it restarts and is elected. The source
+  saves it too if it offers it, or did not begin it on its target's request.
+- With the AOF or in synchronous mode, the marks on the target and on both replicas, because a restart discards keys in
+  foreign slots that have no mark. A target without a working replica always saves its mark.
+- The record on any of these nodes that has no mark or pending handover to account for the slot.
 """
 
 from __future__ import annotations

@@ -50,15 +50,6 @@ class SimpleCommandResults:
         if self.replicated:
             title = "CPU time per request on a primary with one replica, µs"
             found.append(_build_cost_table(self.replicated, self._list_server_names(), title, REPLICATED_TARGETS))
-        return found + self._build_resource_tables()
-
-    def build_page_tables(self) -> list[ResultTable]:
-        """Return the tables for the benchmark report, which has only ratios for the requests."""
-        found = [_build_ratio_table(self.alone, self.replicated)] if self.alone else []
-        return found + self._build_resource_tables()
-
-    def _build_resource_tables(self) -> list[ResultTable]:
-        found = []
         if self.memory:
             found.append(memory.build_table(self.memory, OURS, "Memory per key or collection, bytes"))
         if self.pings:
@@ -190,18 +181,6 @@ def _format_throughput(results: Results, case: tuple[str, int]) -> str:
         return "-"
     rate, ratio = results[case, OURS].best_rps(), _compute_throughput_ratio(results, case)
     return f"{rate:,.0f} ({ratio:.1f}x)" if ratio else f"{rate:,.0f}"
-
-
-def _build_ratio_table(alone: Results, replicated: Results) -> ResultTable:
-    """Return a table of hashslot's CPU time and throughput relative to the best other server's, with one row per request."""
-    names, pipelines = _list_cases(alone)
-    title = f"Ratios at pipeline depths {', '.join(map(str, pipelines))}"
-    table = ResultTable(title, ["", "CPU time", "CPU time with a replica", "throughput (higher is better)"])
-    columns = [(compute_cpu_ratio, alone), (compute_cpu_ratio, replicated), (_compute_throughput_ratio, alone)]
-    for name in names:
-        cells = [[compute(results, (name, pipeline)) for pipeline in pipelines] for compute, results in columns]
-        table.rows.append([name, *[", ".join(f"{ratio:.2f}" for ratio in ratios if ratio) for ratios in cells]])
-    return table
 
 
 def _build_startup_table(start: StartupCost) -> ResultTable:
