@@ -90,6 +90,24 @@ services:
     ports: ["${HASHSLOT_ADDRESS:-127.0.0.1}:7005:7005"]
     volumes: ["node-5:/data"]
 
+  # Reads the nodes' volumes to undo a mistake (docs/recovery.md). Add the volume of each node that you add.
+  # docker compose run --rm restore hashslot cluster restore node-0:7000 /nodes --until 10m --existing replace
+
+  restore:
+    image: hashslot
+    pull_policy: never
+    profiles: [restore]
+    user: hashslot
+    environment:
+      HASHSLOT_AUTH: ${HASHSLOT_PASSWORD:-}
+    volumes:
+      - node-0:/nodes/node-0:ro
+      - node-1:/nodes/node-1:ro
+      - node-2:/nodes/node-2:ro
+      - node-3:/nodes/node-3:ro
+      - node-4:/nodes/node-4:ro
+      - node-5:/nodes/node-5:ro
+
   # docker compose --profile tls up --wait tls: six more nodes in one container, on ports 7100-7105, using TLS for all
   # connections. `docker compose cp tls:/data/tls/ca.crt .` fetches the CA certificate for clients.
 

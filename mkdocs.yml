@@ -40,6 +40,7 @@ nav:
           - test-other-languages.md
       - Start and connect:
           - running.md
+          - moving-in.md
           - cli.md
           - containers.md
           - kubernetes.md

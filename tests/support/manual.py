@@ -45,8 +45,15 @@ RUN_ELSEWHERE = {
     "docs/kubernetes.md": dict.fromkeys(
         ("install", "check", "restart", "replace-volume", "scale", "add-nodes"), "tests/deploy/kubernetes/test_kubernetes.py"
     ),
+    "docs/moving-in.md": dict.fromkeys(
+        ("plan", "test", "start", "check", "follow", "switch"), "tests/system/manual/test_moving_in.py"
+    ),
     "docs/outgrowing.md": dict.fromkeys(("end-sync", "outgrow"), "tests/system/interop/test_rolling_replacement.py"),
     "docs/plan.md": dict.fromkeys(("record", "plan", "tag", "replay"), "tests/hashslot/plan/test_documentation.py"),
+    "docs/recovery.md": {
+        "undo": "tests/system/manual/test_undo.py",
+        "undo-in-compose": "tests/deploy/containers/test_compose_changes.py",
+    },
     "docs/running.md": dict.fromkeys(("host", "join-hosts"), "tests/system/manual/test_three_hosts.py"),
     "docs/scripts.md": {"debugger": "tests/system/clients/test_documented_sessions.py"},
     **{page: {"plot": "tests/hashslot/simulation/test_documentation.py"} for page in SIMULATION_PAGES},
