@@ -40,7 +40,7 @@ STILL_BLOCKED: Final = object()
 
 
 class FastPath(Protocol):
-    """What a context asks of the native engine while it is on the fast path."""
+    """The native engine's services for a context that is on the fast path."""
 
     def enter_python(self) -> None:
         """Pass the writes, messages and counters that the engine holds to Python."""
@@ -86,7 +86,7 @@ class Context(shared_fields.ContextFields):
         self.slot = 0
         self.now_ms = now_ms
         self.atomic_time_us = 0
-        """What TIME has returned in the running transaction or script, or 0."""
+        """The time that TIME has returned in the running transaction or script, or 0."""
         self.dirty = 0
         """The number of changes that this request has made so far."""
         self.effects: list[tuple[bytes | int, ...]] | None = None

@@ -21,7 +21,7 @@ _STALE_ITEMS_MAX = 64
 
 
 class ExpiryTable(Protocol):
-    """What a large `FieldExpiries.by_field` offers beyond a mapping. It iterates in order of time."""
+    """The methods that a large `FieldExpiries.by_field` has beyond a mapping's. It iterates in order of time."""
 
     def find_earliest(self) -> tuple[bytes, int] | None:
         """Return the field that expires first and its expiry time, or None if the table is empty."""

@@ -39,7 +39,7 @@ cdef class HandlerAdapter:
         self.retry_with_trimmed_tokens, self.required_level = retry_with_trimmed_tokens, required_level
         node.context.fast_path = self
 
-    # What the context asks for ---------------------------------------------------------------------------------------------
+    # Services for the context ----------------------------------------------------------------------------------------------
 
     def enter_python(self):
         """Pass the engine's pending state to Python, because the running handler is about to use the node."""

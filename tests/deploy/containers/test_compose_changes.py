@@ -8,12 +8,14 @@ import re
 import shutil
 import subprocess
 import sys
+import time
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import pytest
 import redis
 
+from hashslot.admin.backup.past import format_time
 from tests.support.certificates import create_certificates
 from tests.support.manual import blocks, shell_blocks
 from tests.support.processes.polling import until
@@ -349,3 +351,15 @@ def test_client_in_a_container_finds_the_nodes_when_all_have_new_addresses(check
         checkout.run("docker compose up --wait --no-build")
         assert list_addresses().isdisjoint(before)
         writer.assert_loses_nothing()
+
+
+def test_restore_service_undoes_a_flushall(checkout):
+    checkout.run(COMMANDS["compose"])
+    checkout.write_data()
+    second = int(time.time()) + 1
+    until(lambda: time.time() > second, "the next second")
+    with checkout.connect() as client:
+        client.flushall()
+    (undo,) = [block.text for block in shell_blocks("docs/recovery.md") if block.marker == "undo-in-compose"]
+    checkout.run(undo.replace("10m", format_time(second)))
+    checkout.assert_serves_data(shards=3)

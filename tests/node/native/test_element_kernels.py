@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import runpy
 from array import array
 from copy import copy
 from random import Random
@@ -12,12 +11,12 @@ import pytest
 
 from hashslot.node.kernels import elements
 from hashslot.node.native.choice import NATIVE
+from tests.support.engines.python_source import load_python_source
 from tests.support.seeds import FUZZ_SEED
-from tests.support.tools import ROOT
 
 pytestmark = pytest.mark.skipif(not NATIVE, reason="there is no native engine")
 
-PYTHON = runpy.run_path(str(ROOT / "node/kernels/elements.py"))
+PYTHON = vars(load_python_source("hashslot.node.kernels.elements"))
 
 
 def compare(name: str, *arguments: Any) -> Any:

@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 import math
-import runpy
 from random import Random
 
 import pytest
 
 from hashslot.node.kernels import scores
 from hashslot.node.native.choice import NATIVE
+from tests.support.engines.python_source import load_python_source
 from tests.support.seeds import FUZZ_SEED
-from tests.support.tools import ROOT
 
 pytestmark = pytest.mark.skipif(not NATIVE, reason="the native engine is not in use")
 
-_PYTHON = runpy.run_path(str(ROOT / "node" / "kernels" / "scores.py"))
+_PYTHON = vars(load_python_source("hashslot.node.kernels.scores"))
 _MEMBERS = [b"", b"\xff", b"a", b"ab", b"m" * 70, *[b"%d" % number for number in range(60)]]
 
 

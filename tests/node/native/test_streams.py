@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import runpy
 from random import Random
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -12,11 +10,11 @@ import pytest
 from hashslot.node.kernels import streams as native
 from hashslot.node.native.choice import NATIVE
 from hashslot.node.types.streams.ids import ID_MAX
-from tests.support.tools import ROOT
+from tests.support.engines.python_source import load_python_source
 
 pytestmark = pytest.mark.skipif(not NATIVE, reason="needs the native engine")
 
-plain = SimpleNamespace(**runpy.run_path(str(ROOT / "node/kernels/streams.py")))
+plain = load_python_source("hashslot.node.kernels.streams")
 
 _HALVES = (0, 1, 127, 128, 4095, 4096, 1 << 31, 1_700_000_000_000, (1 << 63) - 1, 1 << 63, 10**19 - 1, 10**19, (1 << 64) - 1)
 _VALUES = (

@@ -7,7 +7,6 @@ import pytest
 
 from tests.support.manual import SavedFile, ShellBlock, list_steps
 from tests.support.processes.servers import program
-from tests.system.manual.test_pages import system_programs, terminal  # noqa: F401
 
 pytestmark = pytest.mark.real
 
@@ -44,7 +43,7 @@ OPERATOR = (
 """Stops the shop once the copy has begun, and then types `finish`."""
 
 
-def test_page_moves_a_running_shop(terminal):  # noqa: F811
+def test_page_moves_a_running_shop(terminal):
     python = shlex.quote(sys.executable)
     terminal.save_file(SavedFile("shop.py", SHOP))
     terminal.save_file(SavedFile("check.py", CHECK))

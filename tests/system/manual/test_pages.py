@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
@@ -17,9 +15,7 @@ from tests.support.manual import (
     list_steps,
     shell_blocks,
 )
-from tests.support.processes.namespaces import NamespaceHosts, missing_requirement
-from tests.support.tools import skip_or_fail
-from tests.system.manual.terminal import Terminal, link_common_programs
+from tests.system.manual.terminal import Terminal
 
 pytestmark = pytest.mark.real
 
@@ -65,19 +61,6 @@ GIVEN = {
     "docs/verify.md": "hashslot up\n",
 }
 """For each page, commands that provide the files and servers which it assumes that the reader has."""
-
-
-@pytest.fixture(scope="module")
-def system_programs(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return link_common_programs(tmp_path_factory.mktemp("bin"))
-
-
-@pytest.fixture
-def terminal(tmp_path_factory: pytest.TempPathFactory, system_programs: Path) -> Iterator[Terminal]:
-    if reason := missing_requirement():
-        skip_or_fail(reason)
-    with NamespaceHosts(1) as hosts, Terminal(hosts, tmp_path_factory.mktemp("page"), system_programs) as opened:
-        yield opened
 
 
 def list_unmarked_blocks(page: str) -> list[ShellBlock]:

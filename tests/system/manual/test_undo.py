@@ -3,7 +3,6 @@
 import pytest
 
 from tests.support.manual import ShellBlock, shell_blocks
-from tests.system.manual.test_pages import system_programs, terminal  # noqa: F401
 
 pytestmark = pytest.mark.real
 
@@ -23,7 +22,7 @@ redis://127.0.0.1:7000: `hashslot cluster restore --until` can go back to 20...Z
 """
 
 
-def test_page_undoes_a_flushall(terminal):  # noqa: F811
+def test_page_undoes_a_flushall(terminal):
     terminal.run_block(ShellBlock("", "console", MISTAKE.lstrip()))
     (undo,) = [block for block in shell_blocks("docs/recovery.md") if block.marker == "undo"]
     terminal.run_block(undo._replace(text=undo.text.replace("10m", "$BEFORE")))

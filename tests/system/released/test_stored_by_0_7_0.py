@@ -1,4 +1,4 @@
-"""A directory and Compose volumes of version 0.7.0, which never chose a mode, become synchronous with their data.
+"""A directory and Compose volumes of version 0.7.0 become synchronous with their data, and its backup is restored.
 
 That version ran two clusters on the native engine, and `hashslot cluster restore` gave each the backup of 0.6.0. Logs and
 locks were left out.
@@ -8,6 +8,7 @@ locks were left out.
 | cluster | `hashslot up --port 19421 --dir cluster --cluster-node-timeout 3000`. All nodes got SIGKILL at once. |
 | compose | The entry point, with the Compose file's command and variables, as plain processes on 127.0.7.1 to 127.0.7.6. |
 | | All nodes got SIGTERM. |
+| backup | `hashslot cluster backup` of a new cluster with the same keys. |
 """
 
 import os
@@ -19,6 +20,7 @@ import pytest
 from redis.cluster import RedisCluster
 
 from hashslot.node.persistence.storage import get_written_aof_storage
+from tests.support.admin_tool import run
 from tests.support.processes.polling import until
 from tests.support.processes.up import UpProcess, is_alive
 from tests.system.released.stored_clusters import CONTENTS, WITH_NEW_KEY, call, check_cluster, start_member
@@ -76,3 +78,9 @@ def test_compose_volumes_become_synchronous_and_then_survive_a_power_loss(tmp_pa
             assert capsys.readouterr().err.count(NOTICE) == notices
             check_synchronous(COMPOSE_PORTS, expected)
             write_and_lose_power(COMPOSE_PORTS, volumes)
+
+
+def test_backup_is_restored():
+    with UpProcess() as cluster:
+        run("restore", f"127.0.0.1:{cluster.port}", STORED / "backup", "--yes")
+        check_cluster(cluster.ports, CONTENTS)

@@ -22,22 +22,11 @@ from hashslot.health.restore_marker import MARKER_KEY
 from hashslot.local.survey import survey_health
 from hashslot.node.persistence import raw_values
 from tests.hashslot.admin.backup.datasets import LIBRARY, connect, fill, read_all
+from tests.hashslot.admin.backup.injection import inject
 from tests.support.admin_tool import run
 from tests.support.processes.polling import until
 
 pytestmark = pytest.mark.real
-
-
-def inject(monkeypatch, owner, name, fault, call=1):
-    """Run `fault` once, just before the function `name` of `owner` is called for the time number `call`."""
-    original, calls = getattr(owner, name), itertools.count(1)
-
-    def call_after_fault(*args, **options):
-        if next(calls) == call:
-            fault()
-        return original(*args, **options)
-
-    monkeypatch.setattr(owner, name, call_after_fault)
 
 
 def raising(error):

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import hashlib
 import math
+import os
+import shutil
 import time
+from types import SimpleNamespace
 
 import pytest
 
@@ -12,8 +15,11 @@ from hashslot.admin.backup.past import ClusterPast, format_time
 from hashslot.admin.connection import AdminError
 from hashslot.cluster.slotmap import bits_to_slots
 from hashslot.cluster.slots import key_slot, slots_to_ranges
-from hashslot.node.aof.retained_files import RoleRecord
+from hashslot.node.aof.directory import AofDirectory
+from hashslot.node.aof.retained_files import RoleRecord, list_generations
+from hashslot.node.aof.retention import AofRetention
 from hashslot.node.persistence.rdb import RdbWriter
+from hashslot.node.settings.config import Config
 from tests.hashslot.admin.backup.datasets import connect, fill, read_all
 from tests.support.admin_tool import run
 from tests.support.processes.polling import until
@@ -165,3 +171,17 @@ def test_oldest_files_give_way_to_the_limits(cluster, setting):
     server.client.config_set("aof-retention", 0)
     rewrite(server)
     assert not (aof / "retained").exists()
+
+
+@pytest.mark.parametrize(("free_mb", "kept"), [(5000, 2), (1024.015, 1), (1000, 0)])
+def test_oldest_files_give_way_before_the_disk_is_full(tmp_path, monkeypatch, free_mb, kept):
+    aof = write_node(tmp_path / "appendonlydir", [RoleRecord(0, "s", 1, ALL)], [(0, 10), (10, 20), (20, None)])
+    (aof / "retained" / "20.rdb").rename(aof / "20.rdb")
+    for name in ("0.rdb", "10.rdb"):
+        os.truncate(aof / "retained" / name, 10_000)
+    config = Config()
+    config.load("dir", [str(tmp_path)])
+    usage = SimpleNamespace(total=1 << 40, free=int(free_mb * 2**20) - 20_000)
+    monkeypatch.setattr(shutil, "disk_usage", lambda path: usage)
+    AofRetention(SimpleNamespace(config=config), AofDirectory(config), bool)._prune(now_s=30)
+    assert [each.start_s for each in list_generations(aof)] == [0, 10, 20][2 - kept :]

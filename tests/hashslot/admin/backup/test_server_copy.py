@@ -16,7 +16,7 @@ from hashslot.formats.host_port import HostPort
 from hashslot.node.base.subprocesses import build_hashslot_command
 from hashslot.node.persistence import raw_values
 from tests.hashslot.admin.backup.datasets import LIBRARY, connect, fill, read_all
-from tests.hashslot.admin.backup.test_faults import inject
+from tests.hashslot.admin.backup.injection import inject
 from tests.support.admin_tool import run
 from tests.support.processes.polling import until
 
