@@ -157,7 +157,7 @@ class FaultInjector:
         """Whether attempts to connect to this node get no answer."""
         self.latency_ms = 0
         """How long input from other nodes is delayed."""
-        self._delays_clients = False
+        self.delays_clients = False
         """Whether `latency_ms` also applies to clients."""
         self.lag_ms: float = 0
         """How long input from this node's primary is delayed, in addition to `latency_ms`. May be infinite."""
@@ -375,7 +375,7 @@ class FaultInjector:
 
     def set_latency(self, latency_ms: int, *, delays_clients: bool) -> None:
         """Delay all input from other nodes, and from clients if `delays_clients`, by `latency_ms`. 0 ends the delay."""
-        self.latency_ms, self._delays_clients = latency_ms, delays_clients
+        self.latency_ms, self.delays_clients = latency_ms, delays_clients
         self._update_slow_path_flag()
         self._core.io.apply_network_faults()
 
@@ -394,7 +394,7 @@ class FaultInjector:
 
     def get_input_delay_ms(self, client: Client) -> int:
         """Return the ms of injected latency that apply to the input from `client`, or 0 if it is not affected."""
-        is_affected = client.is_replica or (self._delays_clients and not client.is_controller)
+        is_affected = client.is_replica or (self.delays_clients and not client.is_controller)
         return self.latency_ms if is_affected else 0
 
     @property

@@ -189,6 +189,20 @@ def _rehearse_drop(ctx: Context, args: Args) -> Reply:
     return OK
 
 
+def _rehearse_faults(ctx: Context, args: Args) -> Reply:
+    """Handle `REHEARSE FAULTS`: reply with what CUT, LAG, SLOW and DROP have set. An endless lag is null."""
+    injector = ctx.node.fault_injection
+    scope = b"CLIENTS" if ctx.node.pause.admitted_client_id else b"BUS"
+    return {
+        b"scope": b"HOST" if injector.has_vanished else scope,
+        b"unreachable": [node_id.encode("latin-1") for node_id in sorted(injector.unreachable)],
+        b"lag_ms": None if injector.lag_ms == math.inf else int(injector.lag_ms),
+        b"delay_ms": injector.latency_ms,
+        b"delays_clients": int(injector.delays_clients),
+        b"drop_count": injector.drop_count,
+    }
+
+
 def _rehearse_listen(ctx: Context, args: Args) -> Reply:
     """Handle `REHEARSE LISTEN port`: also accept clients on this port, without announcing it. 0 ends that."""
     if not 0 <= (port := parse_integer(args[2])) <= 65535:
@@ -249,6 +263,7 @@ _HELP = {
     "CUT HOST [node-id ...]": "Like CUT CLIENTS, and attempts to connect time out.",
     "SLOW ms [PEERS]": "Delays all that this node receives, or with PEERS only what other nodes send. 0 ends it.",
     "LAG 1 [ms] | 0": "Holds back all that this replica's primary sends, for ms or until LAG 0.",
+    "FAULTS": "Returns what CUT, SLOW and LAG have set.",
 }
 _ANY = 1 << 30
 _SUBCOMMANDS: dict[bytes, tuple[int, int, Callable[[Context, Args], Reply]]] = {
@@ -263,6 +278,7 @@ _SUBCOMMANDS: dict[bytes, tuple[int, int, Callable[[Context, Args], Reply]]] = {
     b"DOCUMENTS": (3, _ANY, rehearse_state.rehearse_documents),
     b"DROP": (3, 3, _rehearse_drop),
     b"FAILED": (2, _ANY, _rehearse_failed),
+    b"FAULTS": (2, 2, _rehearse_faults),
     b"FIRED": (3, 3, _rehearse_fired),
     b"HELP": (2, 2, _rehearse_help),
     b"KEEP": (2, 3, rehearse_state.rehearse_keep),

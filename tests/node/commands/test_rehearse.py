@@ -130,6 +130,16 @@ def test_partitioned_node_serves_only_the_client_that_partitioned_it() -> None:
     assert not rehearsal.is_partitioned_from("127.0.0.1", 7001)
 
 
+def test_faults_reports_what_was_injected() -> None:
+    redis = make_node_with_peer()
+    for request in (("CUT", "CLIENTS", OTHER), ("SLOW", 20, "PEERS"), ("LAG", 1)):
+        redis.run("REHEARSE", *request)
+    assert redis.run("REHEARSE", "FAULTS") == {
+        b"scope": b"CLIENTS", b"unreachable": [OTHER.encode()], b"lag_ms": None, b"delay_ms": 20, b"delays_clients": 0,
+        b"drop_count": 0,
+    }  # fmt: skip
+
+
 def test_members_can_be_marked_failed_and_recovered() -> None:
     redis = make_node_with_peer()
     redis.run("REHEARSE", "FAILED", OTHER)
