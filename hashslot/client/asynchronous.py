@@ -29,7 +29,10 @@ class NotConnectedError(NoReplyError):
 
 
 class AsyncConnection:
-    """A connection to one node, opened on first use and reopened after a failure. Concurrent callers take turns."""
+    """A connection to one node, opened on first use. Concurrent callers take turns.
+
+    It is reopened after a failure, and if the node has closed it between two requests, as in a restart.
+    """
 
     def __init__(self, address: Address, access: ConnectOptions, *, is_admin: bool = False) -> None:
         """Set up a connection to the node at `address`, with the login and TLS options in `access`. Opens on first use.
@@ -46,6 +49,11 @@ class AsyncConnection:
     def is_busy(self) -> bool:
         """Whether a request is in progress, so that a new caller would have to wait."""
         return self._lock.locked()
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the next request would use the same socket as the last."""
+        return self._streams is not None and not (self._streams[0].at_eof() or self._streams[1].is_closing())
 
     async def execute(self, requests: Sequence[Request], timeout_s: float) -> Any:
         """Send `requests` as a pipeline and return the reply to the last one.
@@ -66,7 +74,8 @@ class AsyncConnection:
             error_class: type[NoReplyError] = NotConnectedError
             try:
                 async with asyncio.timeout(timeout_s):
-                    if self._streams is None:
+                    if not self.is_open:
+                        self.close()
                         await self._connect()
                     error_class = NoReplyError
                     return await self._exchange(requests)

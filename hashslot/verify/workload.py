@@ -83,8 +83,11 @@ class RoutingClient:
     async def wait_for_replicas(self, address: Address, replicas: int) -> bool:
         """Send WAIT to the node at `address`, and return whether `replicas` replicas have this client's last write."""
         request = ("WAIT", replicas, _WAIT_TIMEOUT_MS)
+        connection = self._pool.get_connection(address)
+        if not connection.is_open:  # On a new connection, WAIT would not cover the write.
+            return False
         try:
-            return bool(await self._pool.get_connection(address).execute([request], _REQUEST_TIMEOUT_S) >= replicas)
+            return bool(await connection.execute([request], _REQUEST_TIMEOUT_S) >= replicas)
         except (NoReplyError, NodeReplyError):
             return False
 
