@@ -44,6 +44,7 @@ from hashslot.node.runtime.configuration import read_config
 from hashslot.node.runtime.process import run_node
 
 _RESTART_PAUSE_S = 1.0
+_PORT_ATTEMPTS = 10
 
 
 class Launcher(NodeSupervisor):
@@ -130,10 +131,7 @@ class Launcher(NodeSupervisor):
 
         Raises: LaunchError if its ports are unavailable, or it does not start. In the latter case it counts as removed.
         """
-        port = max(child.initial_address.port for child in self.children) + 1 if self.setup.manifest.port else 0
-        address = self._spare_addresses.pop(0) if self._spare_addresses else self.setup.allocate_addresses(port, 1)[0]
-        if problem := ports.find_bind_problem(address):
-            raise LaunchError(problem)
+        address = self._choose_address()
         child = ChildNode(address, self.setup.directory / str(address.port))
         child.directory.mkdir(exist_ok=True)
         self.children.append(child)
@@ -149,6 +147,19 @@ class Launcher(NodeSupervisor):
             child.is_removed = True
             raise
         return child
+
+    def _choose_address(self) -> Address:
+        """Return the address for one more node. Fixed ports that are in use, even as a source port, are skipped.
+
+        Raises: LaunchError if several in a row are.
+        """
+        last_port = max(child.initial_address.port for child in self.children)
+        for offset in range(1, _PORT_ATTEMPTS + 1):
+            port = last_port + offset if self.setup.manifest.port else 0
+            address = self._spare_addresses.pop(0) if self._spare_addresses else self.setup.allocate_addresses(port, 1)[0]
+            if not (problem := ports.find_bind_problem(address)):
+                return address
+        raise LaunchError(problem)
 
     def assign_new_port(self, child: ChildNode) -> None:
         """Give the stopped `child` a free client port. It keeps its bus port, on which the others learn of the change."""
