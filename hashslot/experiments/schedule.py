@@ -12,7 +12,8 @@ from msgspec import Struct
 from hashslot.cluster.topology import plan_zones
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.lab.load_spec import InvalidLoadError, LoadSpec, parse_load
-from hashslot.lab.own_nodes import MAX_LAG_MS, MAX_SLOW_MS, ActionError, parse_delay_ms
+from hashslot.lab.own_nodes import ActionError, parse_delay_ms
+from hashslot.local.remote_control.fault_table import FAULTS
 from hashslot.local.remote_control.server_programs import ServerProgram
 from hashslot.simulation.cluster import SLOW_MS
 from hashslot.simulation.values import (
@@ -24,17 +25,13 @@ from hashslot.simulation.values import (
     resolve_name,
     split_values,
 )
-from hashslot.sweeps.schedule_file import ScheduledStep, parse_steps
+from hashslot.sweeps.schedule_file import FAULT_KEYS, ScheduledStep, parse_steps
 
 MAX_NODES = 100
-STEP_OPTIONS = {
-    "kill": ("lasts",),
-    "pause": ("lasts",),
-    "restart": (),
-    "start": (),
-    "partition": ("lasts", "clients"),
-    "lag": ("lasts", "by"),
-    "slow": ("lasts", "by"),
+_FAULT_OPTIONS = {
+    name: ("lasts", *fault.options) if not fault.revives else () for name, fault in FAULTS.items() if name in FAULT_KEYS
+}
+STEP_OPTIONS = _FAULT_OPTIONS | {
     "failover": (),
     "heal": (),
     "add_shard": (),
@@ -48,7 +45,6 @@ STEP_OPTIONS = {
 """The actions of real clusters, each with the options that it accepts."""
 MOVING_ACTIONS = ("add_shard", "remove_shard", "move_slot", "balance")
 EXISTING_CLUSTER_ACTIONS = ("failover", "move_slot", "command", "load")
-NETWORK_FAULTS = ("partition", "lag", "slow")
 
 
 class PlannedStep(Struct):
@@ -151,7 +147,7 @@ class SchedulePlanner:
         for option in options:
             if option not in STEP_OPTIONS[action]:
                 raise ScenarioError(f"It does not accept {option!r}.")
-        if action in NETWORK_FAULTS and not self._server.is_hashslot:
+        if action in FAULTS and FAULTS[action].record and not self._server.is_hashslot:
             raise ScenarioError(f"{self._server} cannot inject network faults. Use pause or kill, or server=hashslot.")
         if action == "balance" and not self._server.has_slot_stats:
             raise ScenarioError(f"{self._server} does not measure the load of slots. Use Redis 8.2, Valkey 8 or hashslot.")
@@ -215,16 +211,14 @@ def _describe_step(step: ScheduledStep) -> str:
 
 def _build_fault_arguments(action: str, options: dict[str, Any]) -> dict[str, str]:
     """Return the arguments of the lab's `action` for a fault's `options`. Raises: ActionError if a delay is too long."""
-    if action == "slow":
-        return {"ms": str(parse_delay_ms(str(options.get("by", SLOW_MS)), MAX_SLOW_MS))}
-    if "by" in options:
-        return {"ms": str(parse_delay_ms(str(options["by"]), MAX_LAG_MS))}
+    if action in FAULTS and (FAULTS[action].needs_delay or "by" in options):
+        return {"ms": str(parse_delay_ms(str(options.get("by", SLOW_MS)), FAULTS[action]))}
     return {"clients": "on"} if options.get("clients") else {}
 
 
 def _check_slots(value: Any) -> str:
     """Return `value` as text such as "0-99,200". Raises: ScenarioError unless it is a list of slots and ranges."""
-    ranges = str(value).replace(" ", "")
+    ranges = re.sub(r" *([,-]) *", r"\1", str(value).strip())
     for part in ranges.split(","):
         match = re.fullmatch(r"(\d+)(?:-(\d+))?", part)
         if match is None or not int(match[1]) <= int(match[2] or match[1]) < SLOT_COUNT:

@@ -25,8 +25,9 @@ from hashslot.lab.own_nodes import ActionError, OwnNodes
 from hashslot.lab.sampler import RequestSampler
 from hashslot.lab.session import LabParts
 from hashslot.lab.timeline import find_owner_changes
+from hashslot.local.remote_control.fault_table import FAULTS
 
-_PROCESS_ACTIONS = ("kill", "pause", "restart", "start", "heal")
+_PROCESS_ACTIONS = ("heal", *(name for name, fault in FAULTS.items() if fault.record is None))
 _POLL_INTERVAL_S = 0.25
 _REQUEST_TIMEOUT_S = 60.0
 _FILL_BATCH_KEYS = 2000
@@ -174,14 +175,14 @@ class ExperimentCluster:
         """Give all nodes the `lag` and the `latency` of the plan's parameters."""
         for action in ("lag", "slow"):
             self._reset_delay(action, list(self._ids.values()))
-        await self._nodes.update_running_nodes()
+        await self._nodes.cluster.update_nodes()
 
     def _reset_delay(self, action: str, nodes: Sequence[str]) -> None:
-        """Set the "lag" or the "slow" fault of `nodes` back to what the plan's parameters ask for."""
+        """If `action` is "lag" or "slow", set that fault of `nodes` back to what the plan's parameters ask for."""
         if action == "lag":
-            self._nodes.faults.lag(nodes, self._plan.parameters["lag"])
-        else:
-            self._nodes.faults.slow(nodes, self._plan.parameters["latency"], clients=False)
+            self._nodes.cluster.faults.lag(nodes, self._plan.parameters["lag"])
+        elif action == "slow":
+            self._nodes.cluster.faults.slow(nodes, self._plan.parameters["latency"], clients=False)
 
     async def start_throttle(self, throttle: CpuThrottle) -> None:
         """Let `throttle` limit all nodes from now on, except for those that a step has paused or killed."""
@@ -255,19 +256,17 @@ class ExperimentCluster:
             await self._undo_fault(step, nodes)
         if step.action in ("kill", "restart"):  # A lag ends with its process.
             self._reset_delay("lag", nodes)
-            await self._nodes.update_running_nodes()
+            await self._nodes.cluster.update_nodes()
 
     async def _undo_fault(self, step: PlannedStep, nodes: Sequence[str]) -> None:
         """End the fault that `step` has injected into `nodes`, and leave their other faults alone."""
-        if step.action in ("kill", "pause"):
+        if (undo := FAULTS[step.action].undo) is None:
             await self._perform_action("start", node=",".join(nodes))
             return
         self._monitor.add_event("done", f"experiment: end of {step.text}")
-        if step.action == "partition":
-            self._nodes.faults.reconnect(nodes)
-        else:
-            self._reset_delay(step.action, nodes)
-        await self._nodes.update_running_nodes()
+        undo(self._nodes.cluster.faults, list(nodes))
+        self._reset_delay(step.action, nodes)
+        await self._nodes.cluster.update_nodes()
 
     async def _move_slots(self, step: PlannedStep, nodes: Sequence[str]) -> None:
         """Perform `step`, which moves slots, after any earlier such step, and note the slots that have moved."""

@@ -10,12 +10,12 @@ import asyncio
 import inspect
 import tempfile
 from collections.abc import Awaitable, Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from functools import partial
 from statistics import mode
 
 from hashslot.admin.options import to_command_line_args
-from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError
+from hashslot.client.asynchronous import AsyncConnection, AsyncConnectionPool, NoReplyError
 from hashslot.client.defaults import AUTH_VARIABLES
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import NodeReplyError
@@ -29,19 +29,16 @@ from hashslot.lab.load_spec import InvalidLoadError, parse_load
 from hashslot.lab.metrics import Frame
 from hashslot.lab.monitor import ClusterMonitor
 from hashslot.lab.own_nodes import ActionError, OwnNodes
+from hashslot.local.remote_control.fault_table import FAULTS
 from hashslot.local.remote_control.faults import InjectedFaults
 from hashslot.local.remote_control.messages import NotStarted
 from hashslot.node.base.subprocesses import build_hashslot_command
 from hashslot.node.text.terminal import format_command
 
 _REQUEST_TIMEOUT_S = 5.0
-_ZONE_ACTIONS: dict[str, Callable[..., Awaitable[str]]] = {
-    "kill": OwnNodes.kill, "pause": OwnNodes.pause, "restart": OwnNodes.restart, "start": OwnNodes.start,
-    "partition": OwnNodes.partition, "lag": OwnNodes.lag, "slow": OwnNodes.slow, "slow-link": OwnNodes.slow_link,
-    "cut-link": OwnNodes.cut_link,
-}  # fmt: skip
+_FAULT_ACTIONS = [name for name in FAULTS if name != "drop-connections"]  # That would drop the lab's own polls too.
 """The actions whose argument `node` may also name an availability zone, or several nodes with commas."""
-_OWNED_ONLY_ACTIONS = (*_ZONE_ACTIONS, "heal", "sync", "full-coverage", "add", "add-shard")
+_OWNED_ONLY_ACTIONS = (*_FAULT_ACTIONS, "heal", "sync", "full-coverage", "add", "add-shard")
 ACTIONS = (*_OWNED_ONLY_ACTIONS, "remove", "rebalance", "move-slot", "failover", "load", "balance")
 _VERBS = {"add": "add node", "balance": "balancing"}
 """The timeline's words for the actions whose names do not explain them."""
@@ -70,7 +67,6 @@ class LabActions:
         self._balancer = balancer
         self._access = access
         self.own_nodes = own_nodes
-        self._connections = AsyncConnectionPool(access, is_admin=True)
         self.on_admin_output: Callable[[str], None] | None = None
         """Receives what each `hashslot cluster` command has printed, if it has succeeded."""
         self._activities: list[str] = []
@@ -78,7 +74,7 @@ class LabActions:
         self._actions: dict[str, Callable[..., Awaitable[str]]] = {}
         """The actions that are allowed on this cluster."""
         if own_nodes is not None:
-            self._actions |= {name: partial(method, own_nodes) for name, method in _ZONE_ACTIONS.items()}
+            self._actions |= {name: partial(own_nodes.inject, name) for name in _FAULT_ACTIONS}
             self._actions |= {
                 "heal": own_nodes.heal, "sync": own_nodes.switch_sync, "full-coverage": own_nodes.switch_full_coverage,
                 "add": self._add_node, "add-shard": self._add_shard,
@@ -125,6 +121,8 @@ class LabActions:
         self._monitor.add_event("done", f"{actor}: {description}")
         try:
             with self._show_activity(f"In progress: {description}"):
+                if self.own_nodes is not None:
+                    await self.own_nodes.refresh()
                 return await self._actions[action](**arguments)
         except (ActionError, InvalidLoadError, NotStarted, NoReplyError, NodeReplyError, KeyError) as error:
             reason = "the node has left the cluster" if isinstance(error, KeyError) else str(error)
@@ -152,11 +150,14 @@ class LabActions:
                 return f"load {parse_load(arguments['load'])}"
         except (TypeError, ValueError) as error:
             raise ActionError(f"{action}: {error}") from None
-        zones = {node["zone"] for node in self._monitor.frame["nodes"]} - {""} if action in _ZONE_ACTIONS else set()
+        zones = {node["zone"] for node in self._monitor.frame["nodes"]} - {""} if action in _FAULT_ACTIONS else set()
         if "node" in arguments and arguments["node"] not in zones:
-            for node in arguments["node"].split(",") if action in _ZONE_ACTIONS else [arguments["node"]]:
+            for node in arguments["node"].split(",") if action in _FAULT_ACTIONS else [arguments["node"]]:
                 if node not in self._monitor.sample.nodes:
                     raise ActionError(f"{action}: the cluster has no node with the ID {node!r}")
+        for name, option in (("ms", "by"), ("clients", "clients")):
+            if name in arguments and option not in FAULTS[action].options:
+                raise ActionError(f"{action}: got an unexpected argument {name!r}")
         for name in ("state", "clients"):
             if arguments.get(name, "on") not in ("on", "off"):
                 raise ActionError(f"{action}: the argument {name!r} must be 'on' or 'off'")
@@ -174,18 +175,15 @@ class LabActions:
         nodes = self._monitor.sample.nodes
         return ",".join(nodes[part].name if part in nodes else part for part in value.split(","))
 
-    def close(self) -> None:
-        """Close the connections to the nodes."""
-        self._connections.close()
-
     async def fetch_node_timeout_s(self) -> float:
         """Return the `cluster-node-timeout` of a responding primary, in seconds.
 
         Raises: ActionError if it cannot be read.
         """
-        connection = self._connections.get_connection(self._monitor.get_address(self._find_entry_id()))
+        address = self._monitor.get_address(self._find_entry_id())
         try:
-            _, timeout_ms = await connection.execute([("CONFIG", "GET", "cluster-node-timeout")], _REQUEST_TIMEOUT_S)
+            with closing(AsyncConnection(address, self._access, is_admin=True)) as connection:
+                _, timeout_ms = await connection.execute([("CONFIG", "GET", "cluster-node-timeout")], _REQUEST_TIMEOUT_S)
         except (NoReplyError, NodeReplyError) as error:
             raise ActionError(f"Cannot read cluster-node-timeout: {error}") from None
         return int(timeout_ms) / 1000
@@ -213,9 +211,9 @@ class LabActions:
         commands: list[str] = []
         names: list[str] = []
         for zone in choose_zones_for_shard([[zones[node] for node in shard["nodes"]] for shard in frame["shards"]], count):
-            address, command = await self.own_nodes.start_new_node(zone)
+            added, command = await self.own_nodes.cluster.add_node(zone)
             commands.append(command)
-            names.append(str(HostPort(*address)))
+            names.append(str(HostPort(*added.address)))
         with self._show_activity(f"Joining the cluster: {', '.join(names)}"):
             commands.append(await self.run_admin_command("add-shard", self.find_entry_node(), *names, "--slots", "0"))
         self._monitor.add_event("hint", f"{names[0]} has no slots yet. Even out the slots, or turn on automatic balancing.")
@@ -233,7 +231,8 @@ class LabActions:
         ]
         if not primaries:
             raise ActionError("no primary is responding")
-        return min(primaries, key=lambda node: self.own_nodes is not None and self.own_nodes.faults.is_partitioned(node))
+        partitioned = self.describe()["faults"]["partitioned"]
+        return min(primaries, key=lambda node: node in partitioned)
 
     def find_entry_node(self, *excluded_ids: str) -> str:
         """Return the `host:port` of a responding primary other than `excluded_ids`, preferably an unpartitioned one.
@@ -250,8 +249,15 @@ class LabActions:
         return "# Ctrl-C stops hashslot cluster rebalance --watch"
 
     async def _remove_node(self, node: str) -> str:
-        """Move all slots off the node with ID `node` and remove it. Return the equivalent shell command."""
-        return await self.run_admin_command("del-node", self.find_entry_node(node), self._get_node_name(node), "--evacuate")
+        """Move all slots off the node with ID `node`, remove it and end its process. Return the shell commands."""
+        name = self._get_node_name(node)
+        replicas = [each.name for each in self._monitor.sample.nodes.values() if each.entry.primary == node]
+        commands = [await self.run_admin_command("del-node", self.find_entry_node(node), name, "--evacuate")]
+        for replica in replicas:
+            self._monitor.add_event("hint", f"{replica} was a replica of {name}, and stays in the cluster in another shard.")
+        if self.own_nodes is not None:
+            commands += await self.own_nodes.cluster.remove_node(node)
+        return "\n".join(commands)
 
     async def _rebalance(self) -> str:
         """Spread the slots evenly over all primaries, empty ones included. Return the equivalent shell command."""

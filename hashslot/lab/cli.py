@@ -62,7 +62,7 @@ def _parse_cluster_or_log(text: str) -> object:
 @click.option("--no-open", is_flag=True, help="Do not open a browser.")
 @click.option("--terminal", "in_terminal", is_flag=True, help="Display in this terminal instead of a web page.")
 @click.option("--json", "as_json", is_flag=True, help="Print the metrics as JSON Lines instead of serving a page.")
-@click.option("--record", type=click.Path(dir_okay=False, path_type=Path), help="Also record the session to this file.")
+@click.option("--record", type=click.Path(dir_okay=False, path_type=Path), help="Also record the session to a new file.")
 @click.option(
     "--replay", "recording", type=click.Path(exists=True, dir_okay=False, path_type=Path), help="Play back a --record file."
 )
@@ -103,6 +103,8 @@ def lab(access: ConnectOptions, entry: HostPort | Path | None, recording: Path |
         raise click.UsageError("--zones applies only to a cluster that the lab starts. Any other shows its own zones.")
     for flag in list_given_cluster_options() if entry or recording else ():
         printing.echo(f"hashslot lab: {flag} is ignored. It applies only to a cluster that the lab starts.", err=True)
+    if (record := flags["record"]) is not None and os.path.isfile(record) and os.path.getsize(record):
+        raise click.UsageError(f"--record would overwrite {record}. Choose another name, or delete that file.")
     page = _parse_page_address(flags["page"], flags["in_terminal"] or flags["as_json"])
     open_browser = not flags["no_open"] and sys.stdout.isatty() and _has_display()
 

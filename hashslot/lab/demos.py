@@ -193,7 +193,9 @@ class ExperimentRunner:
         await self._wait_until(lambda: self._writes.acknowledged[address] >= goal, "the primary to acknowledge writes")
         await self._kill_primary(primary, mode)
         if is_synchronous:
-            await self._wait_until(lambda: self._get_node(primary)["state"] == "failed", "the failure to be detected")
+            await self._wait_while_killed(
+                primary, lambda: self._get_node(primary)["state"] == "failed", "the failure to be detected"
+            )
             slots = "all slots" if self._nodes.requires_full_coverage else "its slots"
             await self._show(f"{mode}the replica is out of sync, so it cannot be elected. Clients get errors for {slots}.")
             await self._heal(f"{mode}the primary restarts with its data.")
@@ -204,7 +206,10 @@ class ExperimentRunner:
         return await self._count_lost_writes() - lost_before
 
     async def _run_hot_spot(self) -> str:
-        """Aim most requests at one primary, and then turn on the balancer. Both stay on. Return the result."""
+        """Aim most requests at one primary, and then turn on the balancer. Return the result.
+
+        Both stay on if the experiment finishes.
+        """
         sample = self._monitor.sample
         if self._generator.load.replay is not None:
             raise ActionError("This experiment generates its own load. To balance your log's, turn on automatic balancing.")
@@ -214,8 +219,18 @@ class ExperimentRunner:
         first_slot = choose_hot_slot(start, end)
         self._status.text = f"{HOT_FRACTION * 100:.0f} % of the requests now go to a few slots of one primary."
         rate = max(self._generator.load.rate, LoadSpec().rate)  # Fewer requests are too few to sample quickly.
-        load = replace(self._generator.load, rate=rate, hot=HOT_FRACTION, hotslot=first_slot)
-        await self._perform("load", load=str(load))
+        load = self._generator.load
+        await self._perform("load", load=str(replace(load, rate=rate, hot=HOT_FRACTION, hotslot=first_slot)))
+        try:
+            return await self._balance_hot_spot()
+        except (_ExperimentStoppedError, ActionError):
+            await self._perform("load", load=str(load))
+            if self._balancer.is_on:
+                await self._perform("balance", state="off")
+            raise
+
+    async def _balance_hot_spot(self) -> str:
+        """Show the hot spot, and run the balancer until it has finished. Return the result."""
         await self._refresh_heat()
         await self._sleep(_VIEWING_S)
         moved_before, errors_before = self._balancer.moved_slot_count, self._generator.error_count
@@ -315,9 +330,10 @@ class ExperimentRunner:
             await self._perform("sync", state="on" if is_synchronous else "off")
 
     async def _undo_faults(self) -> None:
-        """Heal the cluster if it has a fault, even a node that was killed from a shell."""
-        has_dead_node = any(node["state"] == "failed" and not node["answers"] for node in self._monitor.frame["nodes"])
-        if has_dead_node or any(self._nodes.list_faults().values()):
+        """Heal the cluster if it has a fault or a silent node, whoever has caused that."""
+        await self._nodes.refresh()
+        has_silent_node = not all(node["answers"] for node in self._monitor.frame["nodes"])
+        if has_silent_node or any(self._nodes.list_faults().values()):
             await self._perform("heal")
 
     async def _kill_primary(self, primary: str, mode: str) -> None:
@@ -328,7 +344,13 @@ class ExperimentRunner:
 
     async def _wait_for_failover(self, primary: str) -> None:
         """Wait until the node with ID `primary` has lost its slots, and all slots are served."""
-        await self._wait_until(lambda: is_replaced(self._monitor.frame, primary), "a replica to be elected")
+        await self._wait_while_killed(primary, lambda: is_replaced(self._monitor.frame, primary), "a replica to be elected")
+
+    async def _wait_while_killed(self, primary: str, condition: Callable[[], bool], what: str) -> None:
+        """Wait as `_wait_until` does. Raises: ActionError if the node with ID `primary` is started first."""
+        await self._wait_until(lambda: condition() or primary not in self._nodes.list_faults()["killed"], what)
+        if not condition():
+            raise ActionError(f"The primary was started again while the experiment waited for {what}. Run it again.")
 
     async def _heal(self, text: str) -> None:
         """Show `text`, undo all faults, and wait until the cluster has recovered."""

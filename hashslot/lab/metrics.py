@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import base64
 import math
-from collections.abc import Iterable
+from collections import Counter
+from collections.abc import Hashable, Iterable
 from typing import Any
 
 from msgspec import Struct
@@ -54,6 +55,9 @@ class LabMetrics:
         self.cache = CacheTracker()
         self._node_stats: dict[str, tuple[float, NodeStats, int | None]] = {}
         self._rates: dict[str, NodeRates] = {}
+        """The rates of the nodes that have been polled twice since their counters started again."""
+        self._period_counts = Counter[str]()
+        """How often the counters of each node have started again."""
         self._changed_s = 0.0
         self._keys_moved = 0
 
@@ -76,7 +80,10 @@ class LabMetrics:
         """
         previous_s, previous, previous_bytes = self._node_stats.get(node, (at_s, stats, bus_bytes))
         elapsed_s = at_s - previous_s
-        if elapsed_s > 0 and stats.requests >= previous.requests:  # A lower counter means that the node restarted.
+        if stats.period != previous.period or stats.requests < previous.requests:
+            self._rates.pop(node, None)
+            self._period_counts[node] += 1
+        elif elapsed_s > 0:
             self._rates[node] = NodeRates(
                 (stats.requests - previous.requests) / elapsed_s,
                 (stats.cpu_s - previous.cpu_s) / elapsed_s * 100,
@@ -86,12 +93,12 @@ class LabMetrics:
         self.cache.on_node_stats(at_s, node, previous, stats)
         self._node_stats[node] = at_s, stats, bus_bytes
 
-    def on_slot_stats(self, slot: int, keys: int, request_bytes: int | None) -> None:
-        """Record in the slot heat map that `slot` holds `keys` keys and has received `request_bytes` in total.
+    def on_slot_stats(self, slot: int, keys: int, request_bytes: int | None, owner: str = "") -> None:
+        """Record in the slot heat map that `slot` holds `keys` keys and has received `request_bytes` in total on `owner`.
 
         `request_bytes` is None if the slot's owner does not measure it.
         """
-        self._heat.update(slot, keys, request_bytes)
+        self._heat.update(slot, keys, request_bytes, (owner, self._period_counts[owner]))
 
     def build_frame(self, sample: ClusterSample, events: Iterable[LabEvent], with_heat: bool) -> Frame:
         """Return a frame: the JSON-ready dict of nodes, slots, `events` and metrics that the lab shows for `sample`.
@@ -156,9 +163,8 @@ class LabMetrics:
 
     def _summarize_cluster(self, sample: ClusterSample) -> dict[str, float | None]:
         """Return the cluster-wide metrics that the lab displays: load imbalance, keys moved, outages and more."""
-        loads = [
-            self._rates.get(node, NodeRates()).requests for node in sample.slot_counts if sample.nodes[node].is_responding
-        ]
+        measured = sample.slot_counts.keys() & self._rates.keys()
+        loads = [self._rates[node].requests for node in measured if sample.nodes[node].is_responding]
         mean = sum(loads) / len(loads) if loads else 0
         rates = [self._rates.get(node, NodeRates()) for node, item in sample.nodes.items() if item.is_responding]
         has_bus_stats = all(
@@ -189,7 +195,8 @@ class SlotHeatMap:
         """Create a heat map of the activity in each slot, with all key and traffic counts at zero."""
         self.keys = [0] * SLOT_COUNT
         self._recent_bytes = [0] * SLOT_COUNT
-        self._total_bytes: dict[int, int] = {}
+        self._total_bytes: dict[int, tuple[Hashable, int]] = {}
+        """The counter that each slot was last read from, and its value."""
 
     @property
     def unit(self) -> str:
@@ -201,16 +208,18 @@ class SlotHeatMap:
         """Each slot's value in the heat map: its recent request bytes if those are measured, or else its key count."""
         return self._recent_bytes if self._total_bytes else self.keys
 
-    def update(self, slot: int, keys: int, request_bytes: int | None) -> None:
+    def update(self, slot: int, keys: int, request_bytes: int | None, counter: Hashable) -> None:
         """Record that `slot` holds `keys` keys, and how many request bytes it has received since the previous update.
 
-        `request_bytes` is the slot's total on its current owner, or None if that is not measured.
+        `request_bytes` is the total of `counter`, or None if that is not measured. Another counter, as after a failover,
+        began at an unknown time, so the slot keeps its heat until the next update.
         """
         self.keys[slot] = keys
         if request_bytes is not None:
-            before = self._total_bytes.get(slot, 0)
-            self._recent_bytes[slot] = request_bytes - before if request_bytes >= before else request_bytes
-            self._total_bytes[slot] = request_bytes
+            previous_counter, before = self._total_bytes.get(slot, (counter, 0))
+            if counter == previous_counter and request_bytes >= before:
+                self._recent_bytes[slot] = request_bytes - before
+            self._total_bytes[slot] = counter, request_bytes
 
     def encode(self) -> str:
         """Return `values` as base64 of one byte per slot, on a logarithmic scale from 0 (idle) to 255 (the busiest)."""

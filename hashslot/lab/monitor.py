@@ -424,7 +424,7 @@ class ClusterMonitor:
             return False
         for slot, pairs in reply:
             stats = dict(zip(pairs[::2], pairs[1::2], strict=True))
-            self._metrics.on_slot_stats(slot, stats.get(b"key-count", 0), stats.get(b"network-bytes-in"))
+            self._metrics.on_slot_stats(slot, stats.get(b"key-count", 0), stats.get(b"network-bytes-in"), node)
         return True
 
     async def _poll_migrations(self, node: str) -> bool:

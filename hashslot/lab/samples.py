@@ -20,6 +20,7 @@ MIGRATION_QUERIES = (("CLUSTER", "GETSLOTMIGRATIONS"), ("CLUSTER", "MIGRATION", 
 """Commands that list atomic slot migrations. Valkey 9 and hashslot support the first, Redis 8.4 the second."""
 _EXPORT_OPERATIONS = ("EXPORT", "migrate")
 _FINISHED_STATES = ("success", "completed", "failed", "cancelled", "canceled")
+_PERIOD_FIELDS = ("run_id", "role", "loading", "master_link_status")
 
 
 class ClusterInfoSample(Struct, frozen=True):
@@ -43,6 +44,7 @@ class NodeStats(Struct, frozen=True):
     uses synchronous replication, and `sync_replica_ids` is the in-sync set. `sync_waiting_for` has the IDs of the nodes
     that it waits for.
     `is_sync_eligible` is false for a replica of a synchronous primary that has `sync-eligible no`.
+    `period` changes with the process, its role, and the end of loading or syncing. A rate across such a change is false.
     """
 
     requests: int = 0
@@ -63,6 +65,7 @@ class NodeStats(Struct, frozen=True):
     evictions: int = 0
     maxmemory: int = 0
     maxmemory_policy: str = "noeviction"
+    period: tuple[str, ...] = ()
 
     @property
     def can_evict(self) -> bool:
@@ -341,6 +344,7 @@ def parse_node_stats(fields: Mapping[str, str], keys: int, *, is_sync_eligible: 
         evictions=_get_int(fields, "evicted_keys"),
         maxmemory=_get_int(fields, "maxmemory"),
         maxmemory_policy=fields.get("maxmemory_policy", "noeviction"),
+        period=tuple(fields[name] for name in _PERIOD_FIELDS if name in fields),
     )
 
 

@@ -105,7 +105,8 @@ async def run_lab(options: LabOptions, echo: Callable[[str], None], on_frame: Ca
         if on_frame is not None:
             lab.listeners.append(on_frame)
         experiments = None
-        if lab.cluster is not None:
+        if lab.actions.own_nodes is not None:
+            exit_stack.callback(asyncio.create_task(lab.actions.own_nodes.watch()).cancel)
             experiments = ExperimentRunner(monitor, lab.actions, lab.generator, lab.writes, lab.balancer)
             exit_stack.push_async_callback(experiments.close)
             monitor.field_sources.append(experiments.describe)
@@ -134,7 +135,7 @@ async def open_lab(options: LabOptions, exit_stack: AsyncExitStack, echo: Callab
     if entry is None:
         # A password without a user, as from REDISCLI_AUTH, is meant for some other server.
         access = replace(access, password=options.settings.get("requirepass", access.password if access.user else ""))
-        nodes = LocalCluster(options.server)
+        nodes = LocalCluster(options.server, access)
         exit_stack.push_async_callback(nodes.close)
         echo(f"Starting {options.nodes} nodes ...")
         entry = await nodes.start(options.nodes, options.replicas, options.port, options.settings, options.zones)
@@ -156,11 +157,8 @@ async def open_lab(options: LabOptions, exit_stack: AsyncExitStack, echo: Callab
     await monitor.connect()
     balancer = BalancerSwitch(access, monitor.add_event)
     exit_stack.push_async_callback(balancer.turn_off)
-    own_nodes = None
-    if nodes is not None:
-        own_nodes = exit_stack.enter_context(closing(OwnNodes(monitor, nodes, access, options.settings)))
+    own_nodes = None if nodes is None else OwnNodes(monitor, nodes, access, options.settings)
     actions = LabActions(monitor, generator, balancer, access, own_nodes, may_change=options.may_change)
-    exit_stack.callback(actions.close)
     overload = OverloadWatch()
     exit_stack.callback(asyncio.create_task(overload.run()).cancel)
     monitor.field_sources += [actions.describe, overload.describe]
@@ -238,6 +236,8 @@ class _PageBackend:
         if "key" in request:
             return dict(await explain_key(request["key"], self._monitor, self._connections))
         action = request.pop("action", "")
+        if action == "heal" and self._experiments is not None:
+            self._experiments.stop()  # It would wait for the effect of a fault that has ended.
         try:
             if action != "experiment":
                 return {"command": await self._actions.perform(action, request)}
@@ -327,5 +327,7 @@ def replay(
             latest = {**latest, "shards": shards.group_nodes(frame["nodes"]), **frame, "replay": True}
             _broadcast(latest, listeners)
         if page is not None:
+            latest = latest | {"events": [], "ended": True}
+            server.frames.publish(latest)
             echo("The replay has ended. Press Ctrl-C to stop serving the page.")
             threading.Event().wait()

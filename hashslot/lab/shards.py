@@ -17,6 +17,8 @@ class ShardTracker:
     def __init__(self) -> None:
         """Create a tracker that has not yet assigned a shard number to any node."""
         self._numbers: dict[str, int] = {}
+        self._settled: set[int] = set()
+        """The numbers of the shards that have owned slots."""
 
     def group_nodes(self, nodes: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:
         """Return the shards of a frame's `nodes`, each as its "number" and the IDs of its "nodes", primary first."""
@@ -30,7 +32,15 @@ class ShardTracker:
                 numbers[node["id"]] = next(number for number in count() if number not in numbers.values())
             if node["slots"]:
                 owning.add(numbers[node["id"]])
+        self._settled = (self._settled | owning) & set(numbers.values())
+        self._close_gaps()
         members: dict[int, list[str]] = {}
         for node in ranked:
             members.setdefault(numbers[node["id"]], []).append(node["id"])
         return [{"number": number, "nodes": members[number]} for number in sorted(members)]
+
+    def _close_gaps(self) -> None:
+        """Give the new, empty shards the lowest free numbers. Each of their replicas has first joined as a shard."""
+        free = (number for number in count() if number not in self._settled)
+        renumbered = dict(zip(sorted(set(self._numbers.values()) - self._settled), free, strict=False))
+        self._numbers.update({node: renumbered.get(number, number) for node, number in self._numbers.items()})

@@ -45,7 +45,8 @@ def detect_events(before: ClusterSample, after: ClusterSample) -> list[LabEvent]
         for kind, text in _describe_cluster_state_changes(before, after)
         if before.nodes
     ]
-    departed = [item for node, item in before.nodes.items() if node not in after.nodes]
+    names = {item.name for item in after.nodes.values()}
+    departed = [item for node, item in before.nodes.items() if node not in after.nodes and item.name not in names]
     events += [LabEvent(round(after.at_s, 2), "left", f"{item.name} has left the cluster") for item in departed]
     events += [
         LabEvent(
@@ -77,7 +78,9 @@ def _describe_node_changes(
     node is new), and `current` is its state in `after`.
     """
     if previous is None:
-        if before.nodes:
+        if any(item.name == current.name for item in before.nodes.values()):
+            yield "joined", f"{current.name} is a new node, with another ID"
+        elif before.nodes:
             yield "joined", f"{current.name} has joined the cluster"
         return
     yield from _describe_health_changes(after, previous, current)

@@ -39,7 +39,8 @@ _MAX_BODY_BYTES = 100_000
 _MAX_SUBSCRIBERS = 16
 _MAX_QUEUED_FRAMES = 100
 """A subscriber that falls this many frames behind is dropped. The page then reconnects."""
-_KEEPALIVE_S = 5.0
+_KEEPALIVE_S = 2.0
+"""The page reports a lab that has been silent for three times as long."""
 
 
 PostHandler = Callable[[dict[str, Any]], dict[str, Any]]

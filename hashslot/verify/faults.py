@@ -17,6 +17,7 @@ from hashslot.health.node_status import STATUS_REQUESTS, get_layout, parse_statu
 from hashslot.health.observed import NodeEntry, NodesReply
 from hashslot.health.summary import build_observed_cluster
 from hashslot.health.verdict import list_obstacles
+from hashslot.local.remote_control.fault_table import FaultOptions
 from hashslot.local.remote_control.local_cluster import LocalCluster
 from hashslot.verify.fault_names import FAULTS
 from hashslot.verify.workload import HASH_TAGS, Workload
@@ -92,15 +93,15 @@ class FaultRunner:
 
     async def _kill_primary(self, shard: _Shard) -> None:
         """Kill the primary with SIGKILL, and restart it before or after the failover."""
-        await self._apply(self._cluster.kill, [shard.primary])
+        await self._inject("kill", [shard.primary])
         await self._wait(0.1, 2)
-        await self._apply(self._cluster.restart, [shard.primary])
+        await self._inject("restart", [shard.primary])
 
     async def _pause_primary(self, shard: _Shard) -> None:
         """Suspend the primary with SIGSTOP, and resume it before or after the failover."""
-        await self._apply(self._cluster.pause, [shard.primary])
+        await self._inject("pause", [shard.primary])
         await self._wait(0.5, 2)
-        await self._apply(self._cluster.resume, [shard.primary])
+        await self._inject("start", [shard.primary], "resume")
 
     async def _partition_primary(self, shard: _Shard) -> None:
         """Partition the primary from all other nodes, while clients can still reach it."""
@@ -128,61 +129,48 @@ class FaultRunner:
     async def _kill_all(self, shard: _Shard) -> None:
         """Kill every node of the cluster with SIGKILL, and restart them all in random order."""
         nodes = _sort_by_port(shard.view.nodes.values())
-        await self._apply(self._cluster.kill, self._source.sample(nodes, len(nodes)))
-        await self._apply(self._cluster.restart, self._source.sample(nodes, len(nodes)))
+        await self._inject("kill", self._source.sample(nodes, len(nodes)))
+        await self._inject("restart", self._source.sample(nodes, len(nodes)))
 
     async def _kill_primary_of_lagging_replicas(self, shard: _Shard) -> None:
         """Partition the primary from only its replicas while it accepts writes, then kill it until after the failover."""
         async with self._partition(shard.primary, shard.replicas):
             await self._wait(0.25, 0.5)
-            await self._apply(self._cluster.kill, [shard.primary])
+            await self._inject("kill", [shard.primary])
         await self._wait(1.5, 2)
-        await self._apply(self._cluster.restart, [shard.primary])
+        await self._inject("restart", [shard.primary])
 
     async def _restart_stale_replicas_first(self, shard: _Shard) -> None:
         """Kill the replicas and later the primary, then restart the replicas well before the primary."""
-        await self._apply(self._cluster.kill, shard.replicas)
+        await self._inject("kill", shard.replicas)
         await self._wait(0.5, 1)
-        await self._apply(self._cluster.kill, [shard.primary])
-        await self._apply(self._cluster.restart, shard.replicas)
+        await self._inject("kill", [shard.primary])
+        await self._inject("restart", shard.replicas)
         await self._wait(2, 2.5)
-        await self._apply(self._cluster.restart, [shard.primary])
+        await self._inject("restart", [shard.primary])
 
     # Steps of a fault -------------------------------------------------------------------------------------------------
 
-    async def _apply(self, operation: Callable[[int], Awaitable[str]], nodes: Sequence[NodeEntry]) -> None:
-        """Apply `operation`, the cluster's `kill`, `restart`, `pause` or `resume`, to `nodes`, and log it by that name."""
+    async def _inject(self, name: str, nodes: Sequence[NodeEntry], verb: str = "") -> None:
+        """Inject the fault `name`, such as "kill", into `nodes`, and log it by that name or as `verb`."""
         if nodes:
-            self._log(f"{operation.__name__} {_format_ports(nodes)}")
-        for node in nodes:
-            await operation(node.port)
+            self._log(f"{verb or name} {_format_ports(nodes)}")
+            await self._cluster.inject(name, [node.id for node in nodes])
 
     @asynccontextmanager
     async def _partition(self, node: NodeEntry, others: Sequence[NodeEntry]) -> AsyncIterator[None]:
         """Cut the cluster bus and replication links between `node` and `others` for the duration of the block."""
         self._log(f"partition {node.port} from {_format_ports(others) or 'no other node'}")
-        members = [node, *others]
-        for other in others:
-            self._cluster.faults.cut_link(node.id, other.id)
-        for member in members:
-            try:
-                await self._send_faults(member, members)
-            except (NoReplyError, NodeReplyError) as error:
-                self._log(f"REHEARSE CUT failed on {member.port}: {error}")
+        ids = [other.id for other in others]
+        try:
+            await self._cluster.inject("cut-link", ids, FaultOptions(peers=dict.fromkeys(ids, node.id)))
+        except (NoReplyError, NodeReplyError) as error:
+            self._log(f"REHEARSE CUT failed: {error}")
         yield
         self._log("heal the partition")
         self._cluster.faults.heal()
-        for member in members:
-            with suppress(NoReplyError):  # A node that has exited has forgotten the partition.
-                await self._send_faults(member, members)
-
-    async def _send_faults(self, node: NodeEntry, members: Sequence[NodeEntry]) -> None:
-        """Bring `node` up to date with its faults, which involve only `members`."""
-        faults = self._cluster.faults
-        requests = faults.build_requests(node.id, [member.id for member in members])
-        with faults.track_requests(node.id, requests) as missing:
-            for request in missing:
-                await self._execute(node.port, *request)
+        with suppress(NoReplyError):  # A node that has exited has forgotten the partition.
+            await self._cluster.update_nodes()
 
     async def _wait(self, shortest: float, longest: float) -> None:
         """Sleep for a random time between `shortest` and `longest` node timeouts."""

@@ -54,13 +54,13 @@ async def run_verification(options: VerifyOptions, stop: asyncio.Event, show_pro
         cannot be started or controlled.
     """
     async with AsyncExitStack() as cleanup:
-        cluster = LocalCluster()
+        access = ConnectOptions(password=options.settings.get("requirepass", ""))
+        cluster = LocalCluster(access=access)
         if options.entry is None:
             show_progress(f"Starting {options.nodes} nodes", 0)
             cleanup.push_async_callback(cluster.close)
             await cluster.start(options.nodes, options.replicas, 0, {"appendonly": "yes", **options.settings})
             addresses = [node.address for node in cluster.nodes]
-            access = ConnectOptions(password=options.settings.get("requirepass", ""))
         else:
             addresses, access = await _discover_nodes(options.entry, options.access), options.access
 

@@ -1,6 +1,7 @@
 // Turns a frame into what the views need, and fills in the fields that older recordings lack.
 
 const FLAGS = { failed: "FAIL", suspected: "PFAIL" };
+const POLLS_PER_SECOND = 50;  // More than a node gets from the lab and from its replicas.
 
 export function describeCluster(frame) {
   const { killed = [], paused = [], partitioned = [], cut_links: cutLinks = [], lagging = [], slow = [] } = frame.faults ?? {};
@@ -24,7 +25,8 @@ export function describeCluster(frame) {
     const isUnserved = frame.slots.some(([first, , owner]) => owner === primary.id && unserved.some(([start]) => start === first));
     return { number, primary, followers, isUnserved };
   });
-  const hasNetworkFaults = [partitioned, cutLinks, lagging, slow].some(({ length }) => length);
+  const hasNetworkFaults = Object.entries(frame.faults ?? {}).some(([kind, { length }]) => length && kind !== "killed" && kind !== "paused");
   const zones = [...new Set([...nodes.values()].map(({ zone }) => zone))].filter(Boolean).sort();
-  return { nodes, shards, zones, unserved, hasNetworkFaults, stripHost, slots: frame.slots, moving: frame.moving };
+  const isIdle = frame.load.text === "none" && frame.nodes.every(({ requests }) => requests < POLLS_PER_SECOND);
+  return { isIdle, nodes, shards, zones, unserved, hasNetworkFaults, stripHost, slots: frame.slots, moving: frame.moving };
 }

@@ -20,6 +20,9 @@ const NODE_ACTIONS = {
 // These shape the generated keys, and so do not apply to those of a file.
 const KEY_SHAPE_INPUTS = ["skew", "keys", "tags", "split"];
 
+// Spaces separate slots as commas do, except around a hyphen.
+const normalizeSlots = (text) => text.replace(/ *- */g, "-").split(/[ ,]+/).filter(Boolean).join(",");
+
 function showAlert(text) {
   $("alert").hidden = !text;
   setText($("alert-text"), text);
@@ -30,6 +33,7 @@ export class Controls {
   constructor(post, onChange, onSlot) {
     this.post = post;
     this.allowed = [];
+    this.initialTexts = [$("progress"), $("command")].map((element) => [element, element.textContent]);
     $("chosen").addEventListener("change", onChange);
     $("alert-close").addEventListener("click", () => showAlert(""));
     for (const button of document.querySelectorAll("[data-action]")) button.addEventListener("click", () => this.runAction(button));
@@ -42,7 +46,7 @@ export class Controls {
       event.preventDefault();
       handle($(id).querySelector("button"), new FormData($(id)));
     });
-    onSubmit("move-form", (button, fields) => this.send(button, { action: "move-slot", slots: fields.get("slots").replaceAll(" ", ""), node: this.selected }));
+    onSubmit("move-form", (button, fields) => this.send(button, { action: "move-slot", slots: normalizeSlots(fields.get("slots")), node: this.selected }));
     onSubmit("load-form", (button, fields) => {
       const kept = [["keys", this.load.key_source], ["replica-reads", this.load.replica_reads], ["local-cache", this.load.local_cache], ["fanout", this.load.fanout], ["connections", this.load.connections], ["depth", this.load.depth]];
       const pairs = [...fields, ...kept].filter(([, value]) => value);
@@ -60,6 +64,14 @@ export class Controls {
   // The selected node's ID or zone, or null if nothing can be done to nodes.
   get selected() { return this.allowed.includes("failover") ? $("chosen").value : null; }
 
+  // Forgets the result and the command of a lab that has stopped.
+  reset() {
+    for (const [element, text] of this.initialTexts) setText(element, text);
+    delete $("progress").dataset.state;
+    $("key-reply").replaceChildren();
+    showAlert("");
+  }
+
   setAllowed(names, isReplay) {
     this.allowed = names;
     for (const part of document.querySelectorAll("[data-needs]")) part.hidden = !names.includes(part.dataset.needs);
@@ -69,7 +81,9 @@ export class Controls {
 
   show(frame, cluster) {
     this.cluster = cluster;
+    const focused = document.activeElement;
     this.showNodeActions(cluster);
+    if (focused?.disabled) $("chosen").focus({ preventScroll: true });  // A disabled button would drop the focus.
     const isRunning = frame.experiment?.state === "running";
     for (const button of $("switches").children) {
       button.ariaChecked = Boolean(frame.switches?.[button.dataset.switch]);

@@ -7,10 +7,11 @@ import { $, formatBytes, formatCount, formatDuration, formatPercent, html, setTe
 import { SlotMap } from "./map.js";
 import { ShardViews } from "./shards.js";
 
-const MAX_EVENTS = 200, NOTABLE_IMBALANCE = 1.75;
+const MAX_EVENTS = 200, NOTABLE_IMBALANCE = 1.75, SILENCE_MS = 6000;
 const EVENT_CLASSES = { failed: "bad", lost: "bad", error: "bad", outage: "bad", elected: "good", done: "action", redirects: "quiet" };
 
 let latest = null, cluster = null;
+let token = null;  // That of the lab whose frames are shown.
 let isLogPinned = true;  // The log follows new events unless the user has scrolled up.
 
 const map = new SlotMap($("map")), chart = new Chart($("chart"));
@@ -20,7 +21,13 @@ const controls = new Controls(post, showNodes, (slot) => { map.moveCursor(slot);
 // The connection -------------------------------------------------------------------------------------------------------
 
 // A restarted lab has another token, and opening its URL in this tab does not reload the page.
-const buildHeaders = () => ({ "X-Lab-Token": new URLSearchParams(location.hash.slice(1)).get("token") ?? "" });
+const readToken = () => new URLSearchParams(location.hash.slice(1)).get("token") ?? "";
+const buildHeaders = () => ({ "X-Lab-Token": readToken() });
+
+function showDisconnected(reason) {
+  setTextAndClass($("state"), reason, "warn");
+  document.body.classList.add("disconnected");
+}
 
 async function post(request) {
   const reply = await fetch("ask", { method: "POST", headers: { ...buildHeaders(), "Content-Type": "application/json" }, body: JSON.stringify(request) });
@@ -33,7 +40,9 @@ async function readFrames() {
   if (!reply.ok) throw new Error((await reply.text()).trim());
   const reader = reply.body.pipeThrough(new TextDecoderStream()).getReader();
   for (let rest = ""; ;) {
+    const timer = setTimeout(showDisconnected, SILENCE_MS, "The lab is not responding. This page shows its last state.");
     const { value, done } = await reader.read().catch(() => ({ done: true }));
+    clearTimeout(timer);
     if (done) return;
     const lines = (rest + value).split("\n");
     rest = lines.pop();
@@ -44,8 +53,7 @@ async function readFrames() {
 async function stayConnected() {
   for (;;) {
     const reason = await readFrames().then(() => "The lab has stopped. Start it again, and open the URL that it prints.", (error) => error.message);
-    setTextAndClass($("state"), reason, "warn");
-    document.body.classList.add("disconnected");
+    showDisconnected(reason);
     await new Promise((done) => setTimeout(done, 1000));
   }
 }
@@ -57,12 +65,15 @@ function receiveFrame(frame) {
   if (frame.whole) {
     latest = null;
     document.body.classList.remove("disconnected");
+    if (token !== readToken()) controls.reset();
+    token = readToken();
     controls.setAllowed(frame.actions, Boolean(frame.replay) || frame.t === undefined);
     $("events").replaceChildren();
     chart.reset();
     for (const point of frame.history ?? []) chart.addPoint(point.t, point);
   }
-  if (frame.t === undefined || frame.t <= latest?.t) return;
+  if (frame.t === undefined || (frame.t <= latest?.t && !frame.ended)) return;
+  document.body.classList.remove("disconnected");
   latest = frame;
   cluster = describeCluster(frame);
   if (frame.heat) {
@@ -83,9 +94,9 @@ function showNodes() {
   shards.show(cluster, controls.selected);
 }
 
-function showState({ t, replay, figures, client, load, log, activity, overload = "" }) {
+function showState({ t, replay, ended, figures, client, load, log, activity, overload = "" }) {
   const up = [...cluster.nodes.values()].filter(({ fault, state }) => !fault && state !== "failed").length, unserved = figures.slots_without_owner;
-  const text = `${replay ? "Replay · " : ""}${unserved ? `${formatCount(unserved)} slots unserved` : "All slots served"} · ${up} of ${cluster.nodes.size} nodes up`;
+  const text = `${ended ? "The replay has ended · " : replay ? "Replay · " : ""}${unserved ? `${formatCount(unserved)} slots unserved` : "All slots served"} · ${up} of ${cluster.nodes.size} nodes up`;
   setTextAndClass($("state"), text, unserved ? "bad" : up < cluster.nodes.size || cluster.hasNetworkFaults ? "warn" : "good");
   setText($("activity"), activity ? `${cluster.stripHost(activity)} …` : "");
   setText($("overload"), overload);
@@ -123,7 +134,7 @@ function showResults(frame) {
   if (writes?.paused) show("lost", writes.lost ? formatCount(writes.lost) : "–", "Not checked during evictions", writes.lost ? "bad" : "");
   else if (writes?.acknowledged) show("lost", formatCount(writes.lost), `of ${formatCount(writes.acknowledged)} checked writes`, writes.lost ? "bad" : "");
   else show("lost", "–", writes ? "Checked only under load" : "Not recorded");
-  const longest = figures.longest_outage_s, ratio = figures.largest_to_mean;
+  const longest = figures.longest_outage_s, ratio = cluster.isIdle ? null : figures.largest_to_mean;
   const note = longest ? `Longest outage ${longest.toFixed(1)} s` : "";
   if (figures.slots_without_owner) show("outage", "now", note || "Slots are unserved", "bad");
   else show("outage", longest ? `${figures.last_outage_s.toFixed(1)} s` : "–", note || "None so far");

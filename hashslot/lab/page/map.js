@@ -130,7 +130,8 @@ export class SlotMap {
       const box = { class: isNarrow ? "range narrow" : "range", x: x(first), y: top, width: Math.max(width, MIN_RANGE_WIDTH), height: BAND };
       (isNarrow ? narrow : wide).push(paintShard(svg("rect", box), node?.shard));
       const name = node && formatShardName(node.shard);
-      const texts = node ? [`${name} · ${node.label} · ${formatCount(last - first + 1)} slots`, `${name} · ${node.label}`, name] : [];
+      const count = last - first + 1, total = node && node.slots > count ? ` of ${formatCount(node.slots)}` : "";
+      const texts = node ? [`${name} · ${node.label} · ${formatCount(count)}${total} slots`, `${name} · ${node.label}`, name] : [];
       const text = texts.find((candidate) => candidate.length * CHARACTER_WIDTH < width - 8);
       if (text) labels.push(svg("text", { class: "owner", x: x(first) + width / 2, y: top + 15 }, text));
     }

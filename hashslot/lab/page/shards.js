@@ -28,9 +28,9 @@ export class ShardViews {
     this.topology = topology;
     const total = cluster.shards.reduce((sum, { primary }) => sum + (primary.slots ? primary.requests : 0), 0);
     for (const { number, primary, isUnserved } of cluster.shards) {
-      const { card, summary, share } = this.parts.get(number), percent = total && primary.slots ? Math.round(100 * primary.requests / total) : 0;
+      const { card, summary, share } = this.parts.get(number), percent = total && primary.slots && !cluster.isIdle ? Math.round(100 * primary.requests / total) : 0;
       card.classList.toggle("unserved", isUnserved);
-      setText(summary, isUnserved ? primary.fault ? "unserved" : "CLUSTERDOWN" : primary.slots ? `${percent} % of load` : "no slots");
+      setText(summary, isUnserved ? primary.fault ? "unserved" : "CLUSTERDOWN" : !primary.slots ? "no slots" : cluster.isIdle ? "idle" : `${percent} % of load`);
       share.style.setProperty("--share", `${percent}%`);
     }
     for (const node of cluster.nodes.values()) this.showNode(node, cluster, selected);

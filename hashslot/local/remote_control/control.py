@@ -146,7 +146,10 @@ def execute_command(launcher: Launcher, request: LauncherCommand) -> LauncherRep
         child.kill_and_wait()
     elif do == "start":
         launcher.start_node(child, request.options)
-        command = format_node_command(launcher.setup.build_node_arguments(child))
+        command = format_node_command([*launcher.setup.build_node_arguments(child), *request.options])
+    elif do == "adopt":
+        child.pid = request.pid
+        child.process = None
     elif do == "readdress":
         launcher.assign_new_port(child)
     elif do in ("stop", "continue"):

@@ -1,16 +1,17 @@
 """The faults that local nodes apply themselves, and the REHEARSE requests that make them do so. No I/O.
 
-The fixtures, the lab and `verify` change an `InjectedFaults`, and then send each node what `track_requests` yields. The same
-call brings a restarted or resumed node up to date. `node_processes.py` has the faults of processes.
+A fault of `fault_table.py` changes an `InjectedFaults`, and its caller then sends each node what `track_requests` yields.
+That also brings a restarted or resumed node up to date. `adopt` goes the other way, from the nodes' reports to the record.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from itertools import combinations
 from typing import Any
 
-from msgspec import Struct
+from msgspec import Struct, convert
 from msgspec.structs import replace
 
 FaultRequest = tuple[str, ...]
@@ -42,8 +43,29 @@ class NodeConditions(Struct, frozen=True):
         return [lag, slow, ("REHEARSE", "DROP", str(self.drop_count))]
 
 
+class FaultReport(Struct, frozen=True):
+    """The faults that one process has, whoever has injected them. `scope` and `unreachable` are REHEARSE CUT's arguments."""
+
+    scope: str
+    unreachable: list[str]
+    conditions: NodeConditions
+
+    @classmethod
+    def parse(cls, reply: Sequence[Any]) -> FaultReport:
+        """Parse the `reply` to REHEARSE FAULTS, whose other fields are those of `NodeConditions`."""
+        fields = {name.decode(): value for name, value in zip(reply[::2], reply[1::2], strict=True)}
+        if not fields["delay_ms"]:
+            del fields["delays_clients"]
+        unreachable = [node.decode("latin-1") for node in fields["unreachable"]]
+        return cls(fields["scope"].decode(), unreachable, convert(fields, NodeConditions, strict=False))
+
+    def build_requests(self) -> list[FaultRequest]:
+        """Return the requests that inject these faults."""
+        return [("REHEARSE", "CUT", self.scope, *self.unreachable), *self.conditions.build_requests()]
+
+
 _HEALTHY = NodeConditions()
-_NEW_PROCESS = [("REHEARSE", "CUT", "BUS"), *_HEALTHY.build_requests()]
+_NEW_PROCESS = FaultReport("BUS", [], _HEALTHY).build_requests()
 """The requests that describe a node which has just started."""
 
 
@@ -79,9 +101,9 @@ class InjectedFaults:
         """Make attempts to connect to `nodes`, which are partitioned from their clients, time out."""
         self._vanished.update(nodes)
 
-    def cut_link(self, node: str, other: str) -> None:
-        """Partition `node` from only `other`."""
-        self._cut_links.add(frozenset((node, other)))
+    def cut_links(self, pairs: Iterable[tuple[str, str]]) -> None:
+        """Partition the two nodes of each of `pairs` from only each other."""
+        self._cut_links.update(map(frozenset, pairs))
 
     def lag(self, nodes: Iterable[str], delay_ms: int | None = None) -> None:
         """Make the replicas `nodes` apply their primaries' writes `delay_ms` late, or with None not at all. 0 ends the lag.
@@ -163,7 +185,7 @@ class InjectedFaults:
         """Return the faults of those nodes that are among `members`, as JSON data."""
         conditions = {node: self.get_conditions(node) for node in members}
         return {
-            "partitioned": [node for node in members if self.is_partitioned(node)],
+            "partitioned": [node for node in members if self.is_partitioned(node) or node in self.without_clients],
             "cut_links": sorted(sorted(pair) for pair in self._cut_links if all(node in members for node in pair)),
             "lagging": [node for node in members if self.is_lagging(node)],
             "slow": [[node, each.delay_ms, each.delays_clients] for node, each in conditions.items() if each.delay_ms],
@@ -183,7 +205,7 @@ class InjectedFaults:
             scope = "HOST"
         elif clients or node in self.without_clients:
             scope = "CLIENTS"
-        return "REHEARSE", "CUT", scope, *(other for other in members if not self.can_reach(node, other))
+        return "REHEARSE", "CUT", scope, *(other for other in sorted(members) if not self.can_reach(node, other))
 
     def build_requests(self, node: str, members: Iterable[str]) -> list[FaultRequest]:
         """Return the requests that give `node` exactly its active faults. `members` are all nodes of the cluster."""
@@ -204,6 +226,41 @@ class InjectedFaults:
         """Note that the process of `node` is in the state that `requests` describe."""
         self._applied[node] = requests
 
+    def _get_applied_cut(self, node: str) -> FaultRequest:
+        """Return the arguments of the last REHEARSE CUT that the process of `node` has acknowledged."""
+        return next((request[2:] for request in self._applied.get(node, ()) if request[1] == "CUT"), ("BUS",))
+
+    def is_serving_clients(self, node: str) -> bool:
+        """Return whether the process of `node` has not been told to ignore its clients."""
+        return self._get_applied_cut(node)[0] == "BUS"
+
     def forget_requests(self, node: str) -> None:
         """Note that the next process of `node` starts without faults."""
         self._applied.pop(node, None)
+
+    # Learning from the nodes ------------------------------------------------------------------------------------------
+
+    def adopt(self, reports: Mapping[str, FaultReport], members: Collection[str]) -> None:
+        """Make the record agree with the nodes' `reports`. Those of `members` that have sent none keep their faults."""
+        for node, report in reports.items():
+            self.mark_applied(node, report.build_requests())
+            self._conditions[node] = report.conditions
+        self.without_clients.difference_update(reports)
+        self.without_clients.update(node for node, report in reports.items() if report.scope != "BUS")
+        self._vanished.difference_update(reports)
+        self._vanished.update(node for node, report in reports.items() if report.scope == "HOST")
+        recorded = {frozenset(pair) for pair in combinations(members, 2) if not self.can_reach(*pair)}
+        cut = {pair for pair in recorded if pair.isdisjoint(reports)}
+        for node in members:
+            _, *unreachable = self._get_applied_cut(node)
+            cut |= {frozenset((node, other)) for other in unreachable if other in members and other != node}
+        if cut != recorded:
+            self._partitions = _find_minorities(cut, members)
+            self._cut_links = {pair for pair in cut if not any(len(pair & group) == 1 for group in self._partitions)}
+
+
+def _find_minorities(cut: Collection[frozenset[str]], members: Collection[str]) -> list[frozenset[str]]:
+    """Return the groups of at most half of `members` that reach no other node, if the pairs in `cut` are partitioned."""
+    reach = {node: frozenset(other for other in members if frozenset((node, other)) not in cut) for node in members}
+    closed = {group for group in reach.values() if all(reach[node] <= group for node in group)}
+    return [group for group in closed if 2 * len(group) <= len(members)]

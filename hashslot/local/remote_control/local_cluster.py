@@ -1,4 +1,4 @@
-"""A local cluster that an asyncio program starts and controls. Performs I/O: a subprocess and its pipes.
+"""A local cluster that the lab, `experiment` and `verify` start and inject faults into. Performs I/O: pipes and sockets.
 
 The nodes are forked by a separate launcher process (`control.py`), so that the caller can use threads and an event loop.
 Unlike in the test API, failures are not announced to the other nodes: they detect them as in production.
@@ -7,18 +7,31 @@ Unlike in the test API, failures are not announced to the other nodes: they dete
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
-from typing import TypeVar
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
 
+from hashslot.client.asynchronous import AsyncConnection, AsyncConnectionPool, NoReplyError, NotConnectedError
+from hashslot.client.defaults import AUTH_VARIABLES
+from hashslot.client.options import ConnectOptions
+from hashslot.client.replies import Address, NodeReplyError, parse_info_fields
+from hashslot.local.launching.children import SECRET_FILE
 from hashslot.local.launching.launch_options import LaunchOptions
 from hashslot.local.launching.node_options import format_arguments
+from hashslot.local.remote_control.fault_table import FAULTS, FaultOptions
+from hashslot.local.remote_control.faults import FaultReport, FaultRequest
 from hashslot.local.remote_control.launcher_process import LauncherProcess
 from hashslot.local.remote_control.messages import LauncherCommand, NodeHandle
 from hashslot.local.remote_control.node_processes import NodeProcesses
 from hashslot.local.remote_control.server_programs import HASHSLOT, ServerProgram
+from hashslot.node.access.launcher_login import CONTROL_USER
+from hashslot.node.text.terminal import format_command
 
-ResultT = TypeVar("ResultT")
-
+REQUEST_TIMEOUT_S = 5.0
+_START_TIMEOUT_S = 30.0
 _DEFAULT_SETTINGS = {"cluster-node-timeout": "2000"}
 """Failovers finish within seconds."""
 _HASHSLOT_SETTINGS = {"enable-rehearse-command": "yes"}
@@ -26,18 +39,30 @@ _HASHSLOT_SETTINGS = {"enable-rehearse-command": "yes"}
 
 
 class LocalCluster:
-    """A cluster of local processes, which stops when `close` is called or this process exits."""
+    """A cluster of local processes, which stops when `close` is called or this process exits.
 
-    def __init__(self, server: ServerProgram = HASHSLOT) -> None:
-        """Create a handle for a local cluster of `server` that is not running yet; `start` launches it."""
+    Nodes are given by their IDs. A method that changes something returns the equivalent shell commands. It raises NotStarted
+    if the launcher fails or has exited, and NoReplyError or NodeReplyError if a running node does.
+
+    Attributes:
+        faults: The active partitions, lags and delays. After a direct change, call `update_nodes`.
+        members: The address of each member. The caller keeps it current, and may include nodes that were started elsewhere.
+        settings: The settings that `update_nodes` keeps equal on all nodes, and with which nodes restart.
+    """
+
+    def __init__(self, server: ServerProgram = HASHSLOT, access: ConnectOptions | None = None) -> None:
+        """Create a handle for a local cluster of `server` that is not running yet. `access` has the clients' login."""
         self.server = server
+        self._access = access or ConnectOptions()
+        self._connections = AsyncConnectionPool(self._access)
         self._processes = NodeProcesses()
         self._lock = asyncio.Lock()
-        """Keeps the commands in order."""
+        """Held while nodes are changed or observed, so that neither can overtake the other."""
+        self._reviving: set[str] = set()
+        """The nodes that have been started or resumed, and still lack their faults and settings."""
         self.faults = self._processes.faults
-        """The active partitions, lags and delays. The caller sends the nodes their requests."""
-        self.secret = ""
-        """The password of the launcher's login, which injected faults do not affect. "" if the nodes have none."""
+        self.members: dict[str, Address] = {}
+        self.settings: dict[str, str] = {}
 
     @property
     def nodes(self) -> list[NodeHandle]:
@@ -63,48 +88,202 @@ class LocalCluster:
         options = format_arguments({**own_settings, **_DEFAULT_SETTINGS, **settings})
         launcher = LauncherProcess(LaunchOptions(count, replicas, port, zones=zones, options=options), self.server.path)
         self._processes.attach(launcher)
-        self.secret = (await asyncio.to_thread(self._processes.start)).secret
+        if secret := (await asyncio.to_thread(self._processes.start)).secret:  # Injected faults spare the launcher's login.
+            self._connections = AsyncConnectionPool(replace(self._access, user=CONTROL_USER, password=secret))
+        self.members = {node.id: node.address for node in self.nodes}
         return self.nodes[0].address
-
-    # Each of these returns the equivalent shell command, and raises NotStarted if the launcher fails or has exited.
-
-    async def kill(self, port: int) -> str:
-        """Kill the node at `port` with SIGKILL."""
-        return await self._run(lambda: self._processes.kill(self._get_node(port)))
-
-    async def pause(self, port: int) -> str:
-        """Suspend the node at `port` with SIGSTOP."""
-        return await self._run(lambda: self._processes.pause(self._get_node(port)))
-
-    async def resume(self, port: int) -> str:
-        """Let the paused node at `port` continue."""
-        return await self._run(lambda: self._processes.resume(self._get_node(port)))
-
-    async def restart(self, port: int, options: Sequence[str] = ()) -> str:
-        """Start the dead node at `port`, with the further arguments `options`."""
-        return await self._run(lambda: self._processes.restart(self._get_node(port), options))
-
-    async def add_node(self, zone: str) -> str:
-        """Start a node in `zone` that is not yet a member of the cluster. It comes last in `nodes`."""
-        return await self._run(lambda: self._processes.execute(LauncherCommand("add", zone=zone)).command)
-
-    async def refresh_nodes(self) -> None:
-        """Update `nodes`, so that a node that has exited by itself counts as killed."""
-        await self._run(lambda: self._processes.execute(LauncherCommand("status")))
-
-    async def _run(self, operation: Callable[[], ResultT]) -> ResultT:
-        """Run the blocking `operation` in a thread. Once begun, it finishes even if this call is cancelled."""
-        async with self._lock:
-            return await asyncio.to_thread(operation)
-
-    def _get_node(self, port: int) -> NodeHandle:
-        """Return the node listening on `port`. Raises: KeyError if it is not one of this cluster's."""
-        return {node.port: node for node in self.nodes}[port]
-
-    def find_by_port(self, port: int) -> NodeHandle | None:
-        """Return the node listening on `port`, or None if it is not one of this cluster's."""
-        return next((node for node in self.nodes if node.port == port), None)
 
     async def close(self) -> None:
         """Stop all nodes and wait for the launcher to exit. The launcher removes their files."""
+        self._connections.close()
         await asyncio.to_thread(self._processes.close)
+
+    def find_node(self, node: str) -> NodeHandle | None:
+        """Return the node with ID `node`, or None if it was not started here."""
+        return next((handle for handle in self.nodes if handle.id == node), None)
+
+    def _list_handles(self, nodes: Sequence[str]) -> list[NodeHandle]:
+        """Return those of `nodes` that were started here, in the same order."""
+        return list(filter(None, map(self.find_node, nodes)))
+
+    async def _execute(self, command: LauncherCommand) -> str:
+        """Have the launcher execute `command`. Once begun, it finishes even if this call is cancelled."""
+        return (await asyncio.to_thread(self._processes.execute, command)).command
+
+    def describe_faults(self) -> dict[str, Any]:
+        """Return the members' faults as JSON data: the IDs of the "killed" and "paused" nodes, and the network faults."""
+        handles = self._list_handles(list(self.members))
+        return {
+            "killed": [node.id for node in handles if not node.pid],
+            "paused": [node.id for node in handles if self.is_paused(node)],
+            **self.faults.describe(self.members),
+        }
+
+    # Faults -----------------------------------------------------------------------------------------------------------
+
+    async def inject(self, name: str, nodes: Sequence[str], options: FaultOptions | None = None) -> list[str]:
+        """Inject the fault `name` of `FAULTS` into `nodes`. A dead node gets no signal."""
+        fault = FAULTS[name]
+        async with self._lock:
+            await self._execute(LauncherCommand("status"))
+            handles = [node for node in self._list_handles(nodes) if node.pid or fault.record]
+            if fault.record:
+                fault.inject(self._processes, handles, options)
+                return await self._update_running_nodes()
+            commands = await asyncio.to_thread(fault.inject, self._processes, handles)
+        return commands + await self._revive(nodes) if fault.revives else commands
+
+    async def heal(self) -> list[str]:
+        """End all network faults, resume the paused members and restart the dead ones."""
+        async with self._lock:
+            self.faults.heal()
+            await self._execute(LauncherCommand("status"))
+            commands = await self._update_running_nodes()
+        return commands + await self._revive(list(self.members))
+
+    async def _revive(self, nodes: Sequence[str]) -> list[str]:
+        """Restart the dead `nodes`, resume the paused ones, and give them the current faults and settings."""
+        commands = []
+        async with self._lock:
+            down = [node for node in self._list_handles(nodes) if not node.pid or self.is_paused(node)]
+            for node in down:
+                if node.pid:
+                    commands.append(await asyncio.to_thread(self._processes.resume, node))
+                else:
+                    commands.append(await asyncio.to_thread(self._processes.restart, node, format_arguments(self.settings)))
+            self._reviving.update(node.id for node in down)
+        try:
+            for node in down:
+                updates = await self._update_starting_node(node)
+                if node.pid:  # A restarted node has its settings as options, and a shell could not reach it yet.
+                    commands += updates
+        finally:
+            self._reviving.difference_update(node.id for node in down)
+        return commands
+
+    # Adding and removing nodes ----------------------------------------------------------------------------------------
+
+    async def add_node(self, zone: str) -> tuple[NodeHandle, str]:
+        """Start a node in `zone` that is not yet a member of the cluster. Return it and the shell command."""
+        async with self._lock:
+            command = await self._execute(LauncherCommand("add", zone=zone))
+            added = self.nodes[-1]
+        await self._update_starting_node(added)
+        return added, f"{command} &"
+
+    async def remove_node(self, node: str) -> list[str]:
+        """End the process of `node`, which has left the cluster, unless it was started elsewhere."""
+        async with self._lock:
+            handles = self._list_handles([node])
+            for handle in handles:
+                await self._execute(LauncherCommand("remove", handle.number))
+        return [f"kill -9 {handle.pid}" for handle in handles if handle.pid]
+
+    # Sending faults and settings to the nodes -------------------------------------------------------------------------
+
+    def assume_settings(self, settings: Mapping[str, str]) -> None:
+        """Begin to keep `settings`, which the nodes already have, equal on all of them."""
+        self.settings = dict(settings)
+        for node in self.members:
+            self.faults.mark_applied(node, self._build_requests(node))
+
+    async def update_nodes(self, settings: Mapping[str, str] | None = None) -> list[str]:
+        """Add `settings` to those of all nodes, and send each running member the faults and settings that it lacks."""
+        async with self._lock:
+            self.settings.update(settings or {})
+            await self._execute(LauncherCommand("status"))
+            return await self._update_running_nodes()
+
+    async def _update_running_nodes(self) -> list[str]:
+        """Bring all running members up to date, even if one of them fails. The others follow when they are revived."""
+        down = self._reviving | {node.id for node in self.nodes if not node.pid or self.is_paused(node)}
+        updates = {node: self._update_node(node, address) for node, address in self.members.items() if node not in down}
+        results = await asyncio.gather(*updates.values(), return_exceptions=True)
+        commands: list[str] = []
+        for node, result in zip(updates, results, strict=True):
+            if not isinstance(result, BaseException):
+                commands += result
+            elif self.find_node(node) or not isinstance(result, NotConnectedError):  # Another's node may be dead.
+                raise result
+        return commands
+
+    async def _update_starting_node(self, node: NodeHandle) -> list[str]:
+        """Bring `node` up to date as soon as it responds."""
+        deadline_s = time.monotonic() + _START_TIMEOUT_S
+        while True:
+            try:
+                async with self._lock:
+                    return await self._update_node(node.id, node.address)
+            except (NoReplyError, NodeReplyError) as error:
+                is_starting = isinstance(error, NoReplyError) or str(error).startswith("LOADING")
+                if not is_starting or time.monotonic() > deadline_s:
+                    raise
+                await asyncio.sleep(0.05)
+
+    def _build_requests(self, node: str) -> list[FaultRequest]:
+        """Return the requests that give `node` the current settings and its faults."""
+        faults = self.faults.build_requests(node, self.members) if self.server.is_hashslot else []
+        return [*_build_config_requests(self.settings), *faults]
+
+    async def _update_node(self, node: str, address: Address) -> list[str]:
+        """Send `node`, which listens at `address`, the settings and faults that it lacks."""
+        client = format_command("hashslot", "cli", "-p", address[1])
+        if not self.faults.is_serving_clients(node):  # Only the launcher's login gets through.
+            secret_file = format_command(Path(self._processes.last_reply.directory, SECRET_FILE))
+            client = f"{AUTH_VARIABLES[0]}=$(cat {secret_file}) {client} --user {CONTROL_USER}"
+        with self.faults.track_requests(node, self._build_requests(node)) as missing:
+            for reply in await self._send(node, address, missing) if missing else ():
+                if isinstance(reply, NodeReplyError):
+                    raise reply
+        return [f"{client} {format_command(*request)}" for request in missing]
+
+    async def _send(self, node: str, address: Address, requests: Sequence[FaultRequest]) -> list[Any]:
+        """Send `requests` to `node`, and return the replies. A node that was started elsewhere gets the clients' login."""
+        if self.find_node(node):
+            return await self._connections.get_connection(address).execute_all(requests, REQUEST_TIMEOUT_S)
+        with closing(AsyncConnection(address, self._access, is_admin=True)) as connection:
+            return await connection.execute_all(requests, REQUEST_TIMEOUT_S)
+
+    # Learning what others have done -----------------------------------------------------------------------------------
+
+    async def observe(self) -> None:
+        """Make the records agree with the members' processes, faults and settings, which a shell may have changed.
+
+        A killed node that another program has started is taken over. A setting changes once all running nodes agree on it.
+        """
+        async with self._lock:
+            await asyncio.to_thread(self._processes.observe)
+            skipped = self._reviving | {node.id for node in self.nodes if self.is_paused(node)}
+            polls = {
+                node: self._observe_node(node, address) for node, address in self.members.items() if node not in skipped
+            }
+            results = await asyncio.gather(*polls.values())
+            states = {node: state for node, state in zip(polls, results, strict=True) if state is not None}
+            self.faults.adopt({node: report for node, (report, _) in states.items()}, self.members)
+            for node, (report, settings) in states.items():
+                self.faults.mark_applied(node, [*_build_config_requests(settings), *report.build_requests()])
+            for name in self.settings:
+                if len(values := {settings[name] for _, settings in states.values() if name in settings}) == 1:
+                    self.settings[name] = values.pop()
+
+    async def _observe_node(self, node: str, address: Address) -> tuple[FaultReport, dict[str, str]] | None:
+        """Return the faults and the settings of `node`, or None if it does not report them. Take over a new process."""
+        handle = self.find_node(node)
+        try:
+            if handle is not None and not handle.pid:
+                node_id, info = await self._send(node, address, [("CLUSTER", "MYID"), ("INFO", "server")])
+                if node_id != node.encode():
+                    return None
+                await self._execute(LauncherCommand("adopt", handle.number, pid=int(parse_info_fields(info)["process_id"])))
+            faults, pairs = await self._send(node, address, [("REHEARSE", "FAULTS"), ("CONFIG", "GET", *self.settings)])
+        except NoReplyError:
+            return None
+        if isinstance(faults, NodeReplyError):
+            return None
+        texts = [] if isinstance(pairs, NodeReplyError) else [text.decode() for text in pairs]
+        return FaultReport.parse(faults), dict(zip(texts[::2], texts[1::2], strict=True))
+
+
+def _build_config_requests(settings: Mapping[str, str]) -> list[FaultRequest]:
+    """Return one CONFIG SET for each of `settings`."""
+    return [("CONFIG", "SET", name, value) for name, value in settings.items()]

@@ -15,7 +15,9 @@ from typing import Literal
 
 from msgspec import Struct, to_builtins
 
-LauncherAction = Literal["add", "remove", "kill", "start", "readdress", "stop", "continue", "status", "keep", "renew"]
+LauncherAction = Literal[
+    "add", "remove", "kill", "start", "adopt", "readdress", "stop", "continue", "status", "keep", "renew"
+]
 
 
 class NotStarted(Exception):
@@ -29,7 +31,8 @@ class LauncherCommand(Struct, frozen=True):
     (with the additional arguments `options`), "stop" (SIGSTOP), "continue", "status" (notice nodes that have exited), "keep"
     (copy every node's RDB file to kept.rdb) and "renew" (restart the initial nodes from those copies, and delete the added
     ones; or, without waiting, restart `only` some, above the cluster's current `epoch`). "readdress" gives a killed
-    node a new client port, until all nodes are renewed.
+    node a new client port, until all nodes are renewed. "adopt" notes that another program has started a killed node,
+    as the process `pid`.
     """
 
     do: LauncherAction
@@ -38,6 +41,7 @@ class LauncherCommand(Struct, frozen=True):
     zone: str = ""
     only: Sequence[int] = ()
     epoch: int = 0
+    pid: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,9 +1,14 @@
-"""Kills, pauses, resumes and restarts local nodes, for the fixtures, the lab and `verify`. Performs I/O: the launcher."""
+"""Kills, pauses, resumes and restarts local nodes, for `fault_table.py`. Performs I/O: the launcher, and /proc or ps."""
 
 from __future__ import annotations
 
+import os
+import re
+import signal
+import subprocess
 import threading
 from collections.abc import Sequence
+from pathlib import Path
 
 from hashslot.local.remote_control.faults import InjectedFaults
 from hashslot.local.remote_control.launcher_process import LauncherChannel
@@ -65,17 +70,20 @@ class NodeProcesses:
         return launcher
 
     def _update(self, reply: LauncherReply) -> LauncherReply:
-        """Store the launcher's `reply` and its nodes, and return it."""
+        """Store the launcher's `reply` and its nodes, and return it. Drop what was known about processes that have ended."""
+        pids = {node.pid for node in reply.nodes}
+        for node in self.nodes:
+            if node.pid and node.pid not in pids:
+                self.paused -= {node.number}
+                self.faults.forget_requests(node.id)
+                self.faults.end_lag(node.id)  # It would keep the restarted node from syncing.
         self.last_reply = reply
         self.nodes = reply.nodes
         return reply
 
     def kill(self, node: NodeHandle) -> str:
-        """Kill `node` with SIGKILL. Its replication lag ends, because it would keep the restarted node from syncing."""
-        with self._lock:
-            self.execute(LauncherCommand("kill", node.number))
-            self._forget_process(node)
-            self.faults.end_lag(node.id)
+        """Kill `node` with SIGKILL."""
+        self.execute(LauncherCommand("kill", node.number))
         return f"kill -9 {node.pid}"
 
     def pause(self, node: NodeHandle) -> str:
@@ -94,15 +102,13 @@ class NodeProcesses:
 
     def restart(self, node: NodeHandle, options: Sequence[str] = ()) -> str:
         """Start the dead `node` with the further arguments `options`. `faults.track_requests` then yields all its faults."""
-        with self._lock:
-            reply = self.execute(LauncherCommand("start", node.number, options))
-            self._forget_process(node)  # It may have exited by itself.
-        return reply.command
+        return f"{self.execute(LauncherCommand('start', node.number, options)).command} &"
 
-    def _forget_process(self, node: NodeHandle) -> None:
-        """Drop what was known about the process of `node`, which has ended."""
-        self.paused -= {node.number}
-        self.faults.forget_requests(node.id)
+    def observe(self) -> None:
+        """Notice the nodes that have exited, and those that another program has suspended or resumed."""
+        with self._lock:
+            self.execute(LauncherCommand("status"))
+            self.paused = frozenset(node.number for node in self.nodes if node.pid and _is_suspended(node.pid))
 
     def forget_faults(self) -> None:
         """Drop the records of all faults, because each node has been healed or replaced by a new process."""
@@ -110,3 +116,20 @@ class NodeProcesses:
         self.faults.heal()
         for node in self.nodes:
             self.faults.forget_requests(node.id)
+
+
+def _is_suspended(pid: int) -> bool:
+    """Return whether a signal has stopped the process `pid`, or is about to."""
+    if os.name != "posix":
+        return False
+    try:
+        if not os.path.isdir("/proc/self"):
+            return (
+                subprocess.run(["ps", "-o", "state=", "-p", str(pid)], capture_output=True, check=False).stdout[:1] == b"T"
+            )
+        status = Path(f"/proc/{pid}/status").read_bytes()
+    except OSError:
+        return False
+    pending = re.search(rb"ShdPnd:\t(\w+)", status)
+    is_stopping = pending is not None and bool(int(pending[1], 16) & 1 << signal.SIGSTOP - 1)
+    return is_stopping or b"State:\tT" in status

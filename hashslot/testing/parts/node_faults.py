@@ -1,4 +1,4 @@
-"""The fixtures' policy for the faults of whole nodes. `hashslot/local` implements the faults themselves.
+"""The fixtures' policy for the faults of whole nodes. `local/remote_control/fault_table.py` has the faults themselves.
 
 No failure loses an acknowledged write unless the test asks for it, with `lose_writes`, `lag` or a partition that keeps its
 clients. Before a node goes down, it stops serving clients, its replicas catch up, and a node that is killed saves its data.
@@ -8,13 +8,12 @@ A synchronous cluster is stricter: see `cluster_writes.py`.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 
 from hashslot.client.replies import NodeReplyError
-from hashslot.local.remote_control.faults import InjectedFaults
+from hashslot.local.remote_control.fault_table import FAULTS, FaultOptions
 from hashslot.local.remote_control.messages import LauncherCommand, NodeHandle
 from hashslot.testing.parts.endpoint import StableEndpoint
 from hashslot.testing.parts.failover import FailoverPolicy
@@ -61,7 +60,7 @@ class NodeFaults:
             self._isolate(nodes, keeps_clients=False, failover=failover)
             for node in nodes:
                 self._reporter.save_for_report(node)
-                self._group.processes.pause(node)
+                FAULTS["pause"].inject(self._group.processes, [node])
             self._on_nodes_lost(nodes, failover)
 
     def partition(self, which: NodeNames | None, *, failover: bool, clients: bool, vanish: bool) -> None:
@@ -94,14 +93,12 @@ class NodeFaults:
         self._history.record("lag", [replica for _, replica in pairs], note="" if seconds is None else f"by {seconds} s")
         for primary, replica in pairs:
             self._writes.catch_up(primary, [replica])
-            self._group.faults.lag([replica.id], delay_ms)
+            FAULTS["lag"].inject(self._group.processes, [replica], FaultOptions(delay_ms))
         self._network.apply_conditions()
 
     def slow(self, which: NodeNames | None, seconds: float) -> None:
         """Delay all that nodes receive by `seconds`, rounded up to a millisecond."""
-        delay_ms = _round_delay_up(seconds, "latency")
-        inject = partial(InjectedFaults.slow, delay_ms=delay_ms, clients=True)
-        self.change_conditions("slow", which, inject, note=f"by {seconds} s")
+        self.change_conditions("slow", which, FaultOptions(_round_delay_up(seconds, "latency")), note=f"by {seconds} s")
 
     def drop_connections(self, which: NodeNames | None) -> None:
         """Silently drop the connections that clients have to some nodes, or to all."""
@@ -109,18 +106,18 @@ class NodeFaults:
         nodes = self._topology.select_running_nodes(self._group.nodes if which is None else which)
         if not nodes:
             raise ValueError("Cannot drop the connections of a node that is killed or paused. Call heal() first.")
-        self.change_conditions("silently drop the connections to", nodes, InjectedFaults.drop_connections)
+        self.change_conditions("drop-connections", nodes, verb="silently drop the connections to")
 
     def change_conditions(
-        self, action: str, which: NodeNames | None, inject: Callable[[InjectedFaults, list[str]], None], note: str = ""
+        self, name: str, which: NodeNames | None, options: FaultOptions | None = None, *, verb: str = "", note: str = ""
     ) -> None:
-        """Call `inject`, a method of `InjectedFaults`, with the IDs of the running nodes in `which`, and update them.
+        """Inject the fault `name`, which changes `NodeConditions`, into the running nodes in `which`.
 
-        The report shows `action`, the nodes and `note`.
+        The report shows `verb` or else that name, the nodes and `note`.
         """
         nodes = self._topology.select_running_nodes(which)
-        self._history.record(action, nodes, note=note)
-        inject(self._group.faults, [node.id for node in nodes])
+        self._history.record(verb or name, nodes, note=note)
+        FAULTS[name].inject(self._group.processes, nodes, options)
         self._network.apply_conditions()
 
     def lose_writes(self, which: NodeName | None) -> None:
@@ -164,7 +161,7 @@ class NodeFaults:
     def end_processes(self, nodes: list[NodeHandle]) -> None:
         """Kill `nodes` at once, and forget their faults and connections."""
         for node in nodes:
-            self._group.processes.kill(node)
+            FAULTS["kill"].inject(self._group.processes, [node])
             self._group.faults.heal([node.id])
             self._group.connections.drop([node.address])
         self._endpoint.update()
@@ -200,7 +197,7 @@ class NodeFaults:
         separates = self._topology.has_elections and (failover or not keeps_clients)
         groups = [[node] for node in nodes] if separates else [nodes]
         for group in groups:
-            self._group.faults.partition([node.id for node in group], clients=not keeps_clients)
+            FAULTS["partition"].inject(self._group.processes, group, FaultOptions(clients=not keeps_clients))
         # These come first. Primaries that could still reach each other would remove their replicas from the in-sync sets.
         self._network.apply_partitions(nodes, clients=True)
         if self._topology.is_clustered:

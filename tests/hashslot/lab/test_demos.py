@@ -93,3 +93,23 @@ def test_hot_spot_is_balanced(browser: Any, url: str) -> None:
         assert page.locator("#map .range.narrow").count() > 0
         page.locator("[data-switch=balance][aria-checked=true]").click()
         page.locator("[data-switch=balance][aria-checked=false]").wait_for()
+
+
+def test_stopped_hot_spot_restores_the_load(browser: Any) -> None:
+    with start_lab("--nodes", "2") as own_url, open_page(browser, own_url) as page:
+        start_experiment(page, "hot-spot")
+        page.locator("#load-note", has_text="hot=").wait_for()
+        page.get_by_role("button", name="Stop").click()
+        page.locator("#progress[data-state=stopped]").wait_for()
+        assert "hot=" not in page.inner_text("#load-note")
+        assert page.get_attribute("[data-switch=balance]", "aria-checked") == "false"
+
+
+def test_failover_ends_if_its_primary_is_brought_back_early(browser: Any) -> None:
+    with start_lab("--setting", "cluster-node-timeout=30000") as own_url, open_page(browser, own_url) as page:
+        for action, state in (("heal", "stopped"), ("restart", "failed")):
+            start_experiment(page, "failover")
+            page.locator(".node.down", has_text="killed").click()
+            page.click(f"[data-action={action}]")
+            page.locator(f"#progress[data-state={state}]").wait_for()
+        assert "was started again" in page.inner_text("#progress")

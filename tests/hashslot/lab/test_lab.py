@@ -9,6 +9,7 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
+import psutil
 import pytest
 import redis
 
@@ -98,7 +99,8 @@ def test_every_action_takes_effect_and_returns_its_command() -> None:
         until(lambda frame: {node["slots"] for node in frame["nodes"]} == {4096})
         assert log.index("user action: rebalance") < min(at for at, text in enumerate(log) if "moved from" in text)
         assert not any("responding again" in text for text in log), "a new node has not been away"
-        assert "hashslot cluster del-node" in do("remove", node=new)
+        removal = do("remove", node=new)
+        assert "hashslot cluster del-node" in removal and not psutil.pid_exists(int(removal.rpartition("kill -9 ")[2]))
         until(lambda frame: states(frame).keys() == {a, b, c})
         assert "unknown action" in do("explode")
         assert "missing a required argument: 'node'" in do("kill") and "no node with the ID" in do("kill", node="x")
@@ -108,6 +110,19 @@ def test_every_action_takes_effect_and_returns_its_command() -> None:
         refused = until(lambda frame: frame["experiment"] and frame["experiment"]["state"] != "running")
         assert "needs three primaries and a replica" in refused["experiment"]["text"]
         do("pause", node=a)  # The lab must stop a paused node too.
+        client.close()
+
+
+def test_heal_names_a_node_that_it_cannot_bring_back() -> None:
+    with start_lab("--nodes", "1", "--load", "none") as url:
+        client = LabClient(url)
+        (node,) = client.until(lambda frame: True)["nodes"]
+        assert "no fault to end" in client.do("heal")
+        with redis.Redis(port=node["name"].rpartition(":")[2]) as direct:
+            direct.client_pause(600_000)
+        assert f"{node['name']} does not answer for an unknown reason" in client.do("heal")
+        client.do("restart", node=node["id"])
+        assert "no fault to end" in client.do("heal")
         client.close()
 
 
@@ -152,6 +167,7 @@ def test_invalid_arguments_give_one_line_errors(tmp_path: Path) -> None:
         (["--load", "file=none.log"], "none.log: there is no such file"),
         (["--load", "keys=none.txt"], "none.txt"),
         (["127.0.0.1:1", "--load", f"file={broken}"], "Pass --allow-changes"),
+        (["--record", str(broken)], "--record would overwrite"),
         (["--replay", str(broken)], "line 1: not a valid frame. Create recordings with `hashslot lab --record`"),
     ):
         running = fork(["lab", "--json", *args], tmp_path / "said")

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from hashslot.lab import web
 from hashslot.lab.actions import ACTIONS
 from hashslot.lab.metrics import LabMetrics
 from hashslot.lab.samples import NodeStats
@@ -153,8 +154,9 @@ def test_recording_of_an_earlier_release_is_displayed(browser: Any) -> None:
     recording = ROOT / "tests/system/released/of_0_2_0_dev1/lab.jsonl"
     with start_lab("--replay", str(recording), "--speed", "2") as url, open_page(browser, url) as page:
         page.locator("#clock", has_text="2 s").wait_for()
+        page.locator("#state", has_text="ended").wait_for()
         page.locator("#chart .line").first.wait_for(state="attached")
-        assert page.inner_text("#state") == "Replay · All slots served · 3 of 3 nodes up"
+        assert page.inner_text("#state") == "The replay has ended · All slots served · 3 of 3 nodes up"
         assert page.locator(".shard").count() == page.locator("#map .range").count() == 3
         assert page.is_hidden("#controls") and page.locator("#lost .note").inner_text() == "Not recorded"
         check_first_screen(page)
@@ -209,3 +211,45 @@ def test_lag_button_beside_the_delay_sends_the_delay(browser: Any) -> None:
         page.get_by_role("button", name="Lag by the delay").click()
         page.get_by_role("alert").get_by_text("refused").wait_for()
         assert lab.requests == [{"action": "lag", "node": C, "ms": "250"}]
+
+
+def test_spaces_separate_the_slots_to_move(browser: Any) -> None:
+    with open_fake_lab(browser) as (lab, page):
+        page.fill("[name=slots]", " 10 20, 30 - 40")
+        page.click("#move-form button")
+        page.get_by_role("alert").get_by_text("refused").wait_for()
+        assert lab.requests[0]["slots"] == "10,20,30-40"
+
+
+def test_silent_lab_is_reported_until_it_sends_a_frame(browser: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(web, "_KEEPALIVE_S", 600)
+    with open_fake_lab(browser) as (lab, page):
+        page.locator(".disconnected #state", has_text="The lab is not responding").wait_for()
+        lab.publish(FIRST)
+        page.locator("body:not(.disconnected) #state", has_text="All slots served").wait_for()
+
+
+def test_focus_stays_among_the_actions_when_its_button_is_disabled(browser: Any) -> None:
+    with open_fake_lab(browser) as (lab, page):
+        page.focus("[data-action=kill]")
+        lab.publish(FIRST, faults={"killed": [A]})
+        page.locator("#chosen:focus").wait_for()
+
+
+def test_idle_shards_have_no_share_and_a_range_names_its_shards_total(browser: Any) -> None:
+    with open_fake_lab(browser) as (lab, page):
+        split = {**HEALTHY, A: "master - 0 0 1 connected 0-9999 16383", B: "master - 0 0 2 connected 10000-16382"}
+        lab.publish(make_sample(2.0, split, FIRST), load={"text": "none"})
+        page.locator("#map", has_text="10,000 of 10,001 slots").wait_for()
+        assert page.locator(".shard-title span").all_inner_texts() == ["idle", "idle"]
+
+
+def test_page_forgets_the_result_and_the_command_of_an_earlier_lab(browser: Any) -> None:
+    with open_fake_lab(browser) as (lab, page):
+        lab.publish(FIRST, experiment={"name": "failover", "state": "finished", "text": "Done.", "command": "kill -9 1"})
+        page.locator("#command", has_text="kill").wait_for()
+        lab.server.token = "another"
+        page.evaluate("location.hash = 'token=another'")
+        lab.server.frames.close()
+        page.locator("#command", has_text="The equivalent command").wait_for()
+        assert page.inner_text("#progress").startswith("Run an experiment.")

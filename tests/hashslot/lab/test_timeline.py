@@ -6,6 +6,7 @@ import base64
 import io
 from types import SimpleNamespace
 
+import pytest
 from rich.console import Console
 
 from hashslot.health.observed import parse_nodes_reply
@@ -19,6 +20,7 @@ from hashslot.lab.samples import (
     parse_node_stats,
     parse_slot_migrations,
 )
+from hashslot.lab.shards import ShardTracker
 from hashslot.lab.terminal import TerminalView
 from hashslot.lab.timeline import LabEvent, OutageTracker, RedirectTracker, WaitTracker, detect_events, find_owner_changes
 from tests.hashslot.lab.samples import FIRST, HEALTHY, OK, A, B, C, format_cluster_nodes, make_sample
@@ -231,6 +233,7 @@ def test_rates_come_from_consecutive_polls_and_skip_restarts() -> None:
     metrics = LabMetrics()
     metrics.on_node_stats(1.0, A, NodeStats(requests=1000, cpu_s=1.0, offset=500), 0)
     metrics.on_node_stats(3.0, A, NodeStats(requests=5000, cpu_s=1.5, offset=900), 4000)
+    metrics.on_node_stats(1.0, B, NodeStats(), 0)
     metrics.on_node_stats(3.0, B, NodeStats(), 0)
     metrics.on_node_stats(3.0, C, NodeStats(offset=850), 0)
     frame = metrics.build_frame(FIRST, [], False)
@@ -238,7 +241,41 @@ def test_rates_come_from_consecutive_polls_and_skip_restarts() -> None:
     assert (node["requests"], node["cpu"], node["lag"], frame["nodes"][2]["lag"]) == (2000, 25.0, 0, 50)
     assert frame["figures"]["largest_to_mean"] == 2.0 and frame["figures"]["bus_bytes"] is None
     metrics.on_node_stats(4.0, A, NodeStats(requests=10), 10)
-    assert metrics.build_frame(FIRST, [], False)["nodes"][0]["requests"] == 2000
+    assert metrics.build_frame(FIRST, [], False)["nodes"][0]["requests"] == 0
+
+
+@pytest.mark.parametrize("change", [{"run_id": "2"}, {"role": "master"}, {"loading": "0"}, {"master_link_status": "up"}])
+def test_rates_start_again_with_a_new_process_or_role(change: dict[str, str]) -> None:
+    metrics, rates = LabMetrics(), []
+    first = {"run_id": "1", "role": "slave", "loading": "1", "master_link_status": "down"}
+    for at_s, fields, requests in ((1, first, 10), (2, first | change, 6000), (3, first | change, 6500)):
+        metrics.on_node_stats(at_s, A, parse_node_stats(fields | {"total_commands_processed": str(requests)}, 0), 0)
+        rates.append(metrics.build_frame(FIRST, [], False)["nodes"][0]["requests"])
+    assert rates == [0, 0, 500]
+
+
+def test_total_of_a_new_owner_or_process_is_not_taken_for_recent_load() -> None:
+    metrics, peaks = LabMetrics(), []
+    for owner, run_id, total in ((A, "1", 50), (C, "1", 9000), (C, "1", 9060), (C, "2", 20_000), (C, "2", 20_070)):
+        metrics.on_node_stats(1.0, owner, NodeStats(period=(run_id,)), 0)
+        metrics.on_slot_stats(4, 1, total, owner)
+        peaks.append(metrics.build_frame(FIRST, [], True)["heat_max"])
+    assert peaks == [50, 50, 60, 60, 70]
+
+
+def test_added_shard_gets_the_next_number_although_its_replica_has_joined_first() -> None:
+    tracker = ShardTracker()
+    nodes = [{"id": node, "role": "primary", "follows": "", "slots": slots} for node, slots in ((A, 1), (B, 0), (C, 0))]
+    tracker.group_nodes(nodes)
+    nodes[1] |= {"role": "replica", "follows": C}
+    assert tracker.group_nodes(nodes) == [{"number": 0, "nodes": [A]}, {"number": 1, "nodes": [C, B]}]
+
+
+def test_node_with_a_new_id_at_the_same_address_has_not_left() -> None:
+    view = parse_nodes_reply(format_cluster_nodes(A, HEALTHY).replace(C, "d" * 40))
+    events = format_events(detect_events(FIRST, build_sample(2.0, [(view, OK)], FIRST)))
+    assert "joined: 127.0.0.1:7002 is a new node, with another ID" in events
+    assert not any("has left" in event for event in events)
 
 
 def test_heat_map_uses_key_counts_until_request_bytes_are_reported() -> None:
@@ -257,7 +294,7 @@ def test_info_fields_are_parsed() -> None:
     offsets = {"slave_repl_offset": "70", "master_repl_offset": "60"}
     info = {"role": "slave", "used_cpu_user": "1.5", "used_cpu_sys": "?", **offsets}
     assert parse_node_stats({**info, "redis_version": "7.0.15", "master_link_status": "up"}, 3) == NodeStats(
-        keys=3, cpu_s=1.5, offset=70, link="up", server="redis 7.0.15"
+        keys=3, cpu_s=1.5, offset=70, link="up", server="redis 7.0.15", period=("slave", "up")
     )
     assert parse_cluster_info({"cluster_state": "ok"}) == OK
     assert parse_cluster_info({"cluster_stats_bytes_sent": "9"}).bus_bytes == 9

@@ -3,14 +3,18 @@
 import asyncio
 import os
 import signal
+import socket
 from contextlib import closing
 
 import pytest
 
+from hashslot.client.asynchronous import AsyncConnection
+from hashslot.client.options import ConnectOptions
 from hashslot.local.launching.launch_options import LaunchOptions
 from hashslot.local.remote_control.launcher_process import LauncherProcess
 from hashslot.local.remote_control.local_cluster import LocalCluster
 from hashslot.local.remote_control.messages import LauncherCommand, NotStarted
+from tests.support.processes.ports import find_free_port_range
 
 pytestmark = pytest.mark.real
 
@@ -20,20 +24,45 @@ def test_cancelled_command_does_not_leave_its_reply_for_the_next():
     async def run():
         cluster = LocalCluster()
         try:
-            _, port = await cluster.start(1, 0, 0, {})
-            status = asyncio.create_task(cluster.refresh_nodes())
+            await cluster.start(1, 0, 0, {})
+            nodes = list(cluster.members)
+            status = asyncio.create_task(cluster.observe())
             await asyncio.sleep(0)
             status.cancel()
-            await cluster.kill(port)
+            await cluster.inject("kill", nodes)
             assert cluster.nodes[0].pid == 0
-            await cluster.restart(port)
-            assert await cluster.pause(port) == f"kill -STOP {cluster.nodes[0].pid}"
+            await cluster.inject("restart", nodes)
+            assert await cluster.inject("pause", nodes) == [f"kill -STOP {cluster.nodes[0].pid}"]
         finally:
             await cluster.close()
         with pytest.raises(ProcessLookupError):
             os.kill(cluster.nodes[0].pid, 0)
 
     asyncio.run(run())
+
+
+def test_connection_serves_its_first_request_after_a_restart():
+    async def run():
+        cluster = LocalCluster()
+        try:
+            with closing(AsyncConnection(await cluster.start(1, 0, 0, {}), ConnectOptions())) as connection:
+                cluster.settings["maxclients"] = "100"  # The restart then waits until the node responds.
+                await connection.execute([("PING",)], 30)
+                await cluster.inject("restart", list(cluster.members))
+                assert not connection.is_open
+                assert await connection.execute([("ECHO", "again")], 30) == b"again"
+        finally:
+            await cluster.close()
+
+    asyncio.run(run())
+
+
+def test_added_node_skips_a_port_whose_bus_port_is_in_use():
+    port = find_free_port_range(3)
+    with closing(LauncherProcess(LaunchOptions(nodes=1, port=port))) as launcher:
+        launcher.start()
+        with socket.create_server(("127.0.0.1", port + 10_001)):
+            assert launcher.execute(LauncherCommand("add")).nodes[-1].port == port + 2
 
 
 def test_launcher_takes_a_password_that_is_not_utf_8_and_survives_an_unknown_command():
