@@ -25,13 +25,13 @@ from hashslot.simulation.values import (
     resolve_name,
     split_values,
 )
-from hashslot.sweeps.schedule_file import FAULT_KEYS, ScheduledStep, parse_steps
+from hashslot.sweeps.schedule_file import EXPERIMENT_KEYS, FAULT_KEYS, ScheduledStep, parse_steps
 
 MAX_NODES = 100
-_FAULT_OPTIONS = {
-    name: ("lasts", *fault.options) if not fault.revives else () for name, fault in FAULTS.items() if name in FAULT_KEYS
-}
-STEP_OPTIONS = _FAULT_OPTIONS | {
+_STEP_FAULTS = {key: FAULTS[format_name(key)] for key in (*FAULT_KEYS, *EXPERIMENT_KEYS) if format_name(key) in FAULTS}
+"""The faults that a schedule can name."""
+STEP_OPTIONS = {
+    **{key: () if fault.revives else ("lasts", *fault.options) for key, fault in _STEP_FAULTS.items()},
     "failover": (),
     "heal": (),
     "add_shard": (),
@@ -147,7 +147,7 @@ class SchedulePlanner:
         for option in options:
             if option not in STEP_OPTIONS[action]:
                 raise ScenarioError(f"It does not accept {option!r}.")
-        if action in FAULTS and FAULTS[action].record and not self._server.is_hashslot:
+        if action in _STEP_FAULTS and _STEP_FAULTS[action].record and not self._server.is_hashslot:
             raise ScenarioError(f"{self._server} cannot inject network faults. Use pause or kill, or server=hashslot.")
         if action == "balance" and not self._server.has_slot_stats:
             raise ScenarioError(f"{self._server} does not measure the load of slots. Use Redis 8.2, Valkey 8 or hashslot.")
@@ -211,8 +211,9 @@ def _describe_step(step: ScheduledStep) -> str:
 
 def _build_fault_arguments(action: str, options: dict[str, Any]) -> dict[str, str]:
     """Return the arguments of the lab's `action` for a fault's `options`. Raises: ActionError if a delay is too long."""
-    if action in FAULTS and (FAULTS[action].needs_delay or "by" in options):
-        return {"ms": str(parse_delay_ms(str(options.get("by", SLOW_MS)), FAULTS[action]))}
+    fault = _STEP_FAULTS.get(action)
+    if fault is not None and (fault.needs_delay or "by" in options):
+        return {"ms": str(parse_delay_ms(str(options.get("by", SLOW_MS)), fault))}
     return {"clients": "on"} if options.get("clients") else {}
 
 

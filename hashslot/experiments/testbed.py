@@ -26,6 +26,7 @@ from hashslot.lab.sampler import RequestSampler
 from hashslot.lab.session import LabParts
 from hashslot.lab.timeline import find_owner_changes
 from hashslot.local.remote_control.fault_table import FAULTS
+from hashslot.simulation.values import format_name
 
 _PROCESS_ACTIONS = ("heal", *(name for name, fault in FAULTS.items() if fault.record is None))
 _POLL_INTERVAL_S = 0.25
@@ -248,9 +249,10 @@ class ExperimentCluster:
 
     async def _inject_fault(self, step: PlannedStep, nodes: Sequence[str]) -> None:
         """Inject the fault of `step` into `nodes`, and undo it after its duration, if it has one."""
-        if step.action == "lag":
-            await self._monitor.poll()  # Only the current replicas lag.
-        await self._perform_action(step.action, node=",".join(nodes), **step.arguments)
+        name = format_name(step.action)
+        if FAULTS[name].is_for_replicas:
+            await self._monitor.poll()  # Only the current replicas get it.
+        await self._perform_action(name, node=",".join(nodes), **step.arguments)
         if step.lasts_ms is not None:
             await asyncio.sleep(step.lasts_ms / 1000)
             await self._undo_fault(step, nodes)
@@ -260,7 +262,7 @@ class ExperimentCluster:
 
     async def _undo_fault(self, step: PlannedStep, nodes: Sequence[str]) -> None:
         """End the fault that `step` has injected into `nodes`, and leave their other faults alone."""
-        if (undo := FAULTS[step.action].undo) is None:
+        if (undo := FAULTS[format_name(step.action)].undo) is None:
             await self._perform_action("start", node=",".join(nodes))
             return
         self._monitor.add_event("done", f"experiment: end of {step.text}")
