@@ -59,10 +59,13 @@ class Node:
                 return
         requests = [("AUTH", CONTROL_USER, self._secret), ("INFO",), ("REHEARSE", "FAULTS")]
         try:
-            with closing(BlockingConnection("127.0.0.1", self.port, timeout_s=30)) as connection:
+            with closing(BlockingConnection("127.0.0.1", self.port, timeout_s=3)) as connection:
                 _, info, faults, settings = connection.execute_all([*requests, ("CONFIG", "GET", *SWITCHES.values())])
         except ConnectionError:
             self.state = "killed"
+            return
+        except TimeoutError:  # A SIGSTOP was still on its way, or the machine is busy.
+            self.refresh()
             return
         self.state = "running"
         self.info = parse_info_fields(info)
@@ -176,10 +179,8 @@ class Player:
         print(f"$ {line}")
         script = f'hashslot() {{ "{sys.executable}" -m hashslot "$@"; }}; {line}'
         subprocess.run(["bash", "-c", script], check=True, timeout=60, stdout=subprocess.DEVNULL)
-        if line.startswith("kill -STOP"):  # A request that is sent too early would hang.
-            until(lambda: psutil.Process(node.pids[-1]).status() == psutil.STATUS_STOPPED, f"{node.port} is paused")
-        elif is_start or line.startswith("kill"):
-            expected = "killed" if line.startswith("kill -9") else "running"
+        if is_start or line.startswith("kill"):
+            expected = {"-9": "killed", "-STOP": "paused"}.get(line.split()[1], "running")
             until(lambda: node.refresh() or node.state == expected, f"{node.port} is {expected}")
 
 
