@@ -16,7 +16,7 @@ from hashslot.formats.units import parse_duration
 from hashslot.lab.metrics import Frame
 from hashslot.lab.monitor import ClusterMonitor
 from hashslot.local.launching.node_options import ASYNC_SETTINGS, SYNC_SETTINGS
-from hashslot.local.remote_control.fault_table import FAULTS, Fault, FaultOptions
+from hashslot.local.remote_control.fault_table import FAULTS, FaultDefinition, FaultOptions
 from hashslot.local.remote_control.local_cluster import REQUEST_TIMEOUT_S, LocalCluster
 from hashslot.local.remote_control.messages import NotStarted
 
@@ -149,7 +149,7 @@ class OwnNodes:
             raise ActionError(f"Cannot set maxmemory: {error}") from None
 
 
-def parse_delay_ms(text: str, fault: Fault) -> int:
+def parse_delay_ms(text: str, fault: FaultDefinition) -> int:
     """Parse the delay of `fault`, such as "200ms" or "1s". A bare number is in milliseconds.
 
     Raises: ActionError unless it is a whole number of milliseconds from 1 to the lab's limit.

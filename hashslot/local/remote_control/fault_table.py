@@ -29,7 +29,7 @@ class FaultOptions(Struct, frozen=True):
     peers: Mapping[str, str] = {}
 
 
-class Fault(Struct, frozen=True, kw_only=True):
+class FaultDefinition(Struct, frozen=True, kw_only=True):
     """One fault: either a signal to each process, or a change of the `InjectedFaults` that the nodes are then sent.
 
     Attributes:
@@ -59,9 +59,9 @@ class Fault(Struct, frozen=True, kw_only=True):
         return [] if self.signal is None else [self.signal(processes, node) for node in nodes]
 
 
-def _define_slowness(*, clients: bool) -> Fault:
+def _define_slowness(*, clients: bool) -> FaultDefinition:
     """Return the fault that delays what a node receives from other nodes and, if `clients` is true, from its clients."""
-    return Fault(
+    return FaultDefinition(
         record=lambda faults, nodes, options: faults.slow(nodes, options.delay_ms or 0, clients=clients),
         undo=lambda faults, nodes: faults.slow(nodes, 0, clients=True),
         options=("by",),
@@ -70,21 +70,21 @@ def _define_slowness(*, clients: bool) -> Fault:
 
 
 FAULTS = {
-    "kill": Fault(signal=NodeProcesses.kill),
-    "pause": Fault(signal=NodeProcesses.pause),
-    "restart": Fault(signal=NodeProcesses.kill, revives=True),
-    "start": Fault(revives=True),
-    "partition": Fault(
+    "kill": FaultDefinition(signal=NodeProcesses.kill),
+    "pause": FaultDefinition(signal=NodeProcesses.pause),
+    "restart": FaultDefinition(signal=NodeProcesses.kill, revives=True),
+    "start": FaultDefinition(revives=True),
+    "partition": FaultDefinition(
         record=lambda faults, nodes, options: faults.partition(nodes, clients=options.clients),
         undo=InjectedFaults.reconnect,
         options=("clients",),
     ),
-    "cut-link": Fault(
+    "cut-link": FaultDefinition(
         record=lambda faults, nodes, options: faults.cut_links((node, options.peers[node]) for node in nodes),
         undo=InjectedFaults.reconnect,
         is_for_replicas=True,
     ),
-    "lag": Fault(
+    "lag": FaultDefinition(
         record=lambda faults, nodes, options: faults.lag(nodes, options.delay_ms),
         undo=lambda faults, nodes: faults.lag(nodes, 0),
         options=("by",),
@@ -92,5 +92,5 @@ FAULTS = {
     ),
     "slow": _define_slowness(clients=True),
     "slow-link": _define_slowness(clients=False),
-    "drop-connections": Fault(record=lambda faults, nodes, _: faults.drop_connections(nodes)),
+    "drop-connections": FaultDefinition(record=lambda faults, nodes, _: faults.drop_connections(nodes)),
 }

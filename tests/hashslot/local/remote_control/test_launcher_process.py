@@ -4,6 +4,8 @@ import asyncio
 import os
 import signal
 import socket
+import subprocess
+import sys
 from contextlib import closing
 
 import pytest
@@ -11,6 +13,7 @@ import pytest
 from hashslot.client.asynchronous import AsyncConnection
 from hashslot.client.options import ConnectOptions
 from hashslot.local.launching.launch_options import LaunchOptions
+from hashslot.local.remote_control.fault_table import FaultOptions
 from hashslot.local.remote_control.launcher_process import LauncherProcess
 from hashslot.local.remote_control.local_cluster import LocalCluster
 from hashslot.local.remote_control.messages import LauncherCommand, NotStarted
@@ -51,6 +54,37 @@ def test_connection_serves_its_first_request_after_a_restart():
                 await cluster.inject("restart", list(cluster.members))
                 assert not connection.is_open
                 assert await connection.execute([("ECHO", "again")], 30) == b"again"
+        finally:
+            await cluster.close()
+
+    asyncio.run(run())
+
+
+@pytest.mark.skipif(os.name != "posix", reason="needs a shell")
+def test_printed_commands_work_in_a_shell_and_are_observed():
+    async def run():
+        cluster = LocalCluster()
+
+        async def run_in_shell(commands, **expected):
+            script = "\n".join([f'hashslot() {{ "{sys.executable}" -m hashslot "$@"; }}', *commands])
+            subprocess.run(["bash", "-ec", script], check=True, timeout=60)
+            async with asyncio.timeout(60):
+                while {kind: nodes for kind, nodes in cluster.describe_faults().items() if nodes} != expected:
+                    await cluster.observe()
+
+        try:
+            await cluster.start(1, 0, 0, {})
+            nodes = list(cluster.members)
+            partition = await cluster.inject("partition", nodes, FaultOptions(clients=True))
+            heal = await cluster.heal()
+            await run_in_shell(partition, partitioned=nodes)
+            await run_in_shell(heal)
+            _, start = await cluster.inject("restart", nodes)
+            await run_in_shell([f"kill -9 {cluster.nodes[0].pid}"], killed=nodes)
+            await run_in_shell([start])
+            pid = cluster.nodes[0].pid
+            await run_in_shell([f"kill -STOP {pid}"], paused=nodes)
+            assert await cluster.heal() == [f"kill -CONT {pid}"]
         finally:
             await cluster.close()
 
