@@ -1,4 +1,4 @@
-"""Experiments on real servers, for programs and notebooks. docs/reference/experiments.md has their parameters and metrics.
+"""Experiments on real servers, for programs and notebooks. docs/experiments.md has their parameters and metrics.
 
 Example:
     from hashslot import experiment

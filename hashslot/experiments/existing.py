@@ -7,15 +7,14 @@ import secrets
 import sys
 import time
 from collections.abc import Callable, Iterable
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack
 from itertools import islice
 
 from msgspec import Struct
 
 from hashslot.admin.connection import apply_url_options
-from hashslot.client.asynchronous import AsyncConnection, NoReplyError
 from hashslot.client.options import ConnectOptions
-from hashslot.client.replies import Address, NodeReplyError, Request
+from hashslot.client.replies import Address
 from hashslot.formats.addresses import explain_refused_database, parse_address
 from hashslot.formats.host_port import HostPort
 from hashslot.formats.quantities import format_count
@@ -31,7 +30,6 @@ KEY_PREFIX = "hashslot-experiment:"
 _USUAL_NODE_TIMEOUT_S = 15.0
 """Assumed if the login may not use CONFIG GET."""
 _SERVER_NAMES = {"hashslot": "hashslot", "valkey": "Valkey"}
-_PROBE_TIMEOUT_S = 5.0
 _DELETE_BATCH_KEYS = 2000
 _DELETE_TIMEOUT_S = 20.0
 _DELETE_RETRY_S = 0.2
@@ -73,7 +71,7 @@ def list_shards(monitor: ClusterMonitor) -> list[list[str]]:
 async def survey_cluster(text: str, access: ConnectOptions) -> ExistingCluster:
     """Return the cluster of the node at the address or URL `text`, without changing it. A URL overrides `access`.
 
-    Raises: ScenarioError if the address is invalid, or the cluster cannot be reached, lacks slots or refuses the load.
+    Raises: ScenarioError if the address is invalid, or the cluster cannot be reached or lacks slots.
     """
     try:
         address = parse_address(text)
@@ -94,7 +92,6 @@ async def survey_cluster(text: str, access: ConnectOptions) -> ExistingCluster:
             raise ScenarioError(f"No reply from {'; '.join(causes)}. This machine must reach every primary at that address.")
         if lab.monitor.frame["unserved"]:
             raise ScenarioError(f"The cluster does not serve all slots. Run `hashslot cluster check {HostPort(*entry)}`.")
-        await _check_permissions(lab.connections.get_connection(lab.monitor.get_address(list_shards(lab.monitor)[0][0])))
         try:
             node_timeout_s = await lab.actions.fetch_node_timeout_s()
         except ActionError:
@@ -112,16 +109,6 @@ async def survey_cluster(text: str, access: ConnectOptions) -> ExistingCluster:
         round(1000 * node_timeout_s),
         [(each["maxmemory"] - each["memory"], each["slots"] / slot_count) for each, *_ in shards if each["maxmemory"]],
     )
-
-
-async def _check_permissions(connection: AsyncConnection) -> None:
-    """Raise ScenarioError if the login of `connection` may not read, write and delete a run's keys. Nothing is changed."""
-    key = choose_key_prefix()
-    requests: list[Request] = [("GET", key), ("SET", key, "", "XX"), ("DEL", key)]
-    with suppress(NoReplyError):  # The run reports that.
-        for reply in await connection.execute_all(requests, _PROBE_TIMEOUT_S):
-            if isinstance(reply, NodeReplyError) and str(reply).startswith("NOPERM"):
-                raise ScenarioError(f"{reply}. Use a login that may GET, SET and DEL the keys {KEY_PREFIX}*.")
 
 
 async def remove_keys(

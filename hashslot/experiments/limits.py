@@ -15,6 +15,8 @@ _MAX_DELAY_SHARE = 0.5
 """A delay in sending between these two matters if it is more than this share of the p99 latency."""
 _CORES_FOR_PRIMARIES = 0.24
 """One generator keeps this much CPU time of the nodes busy, with room to spare."""
+_CORES_FOR_REPLAY = 0.12
+"""The same for the replay of a log, which follows each request on its own."""
 _MIN_NODE_CPU = 0.02
 _MAX_NODE_CPU = 0.1
 
@@ -24,8 +26,8 @@ LIMIT_NOTES = {
     "machine": "This machine was the limit: its cores were busy, or requests were sent late. Latencies and outages include "
     "time spent waiting for a core. Stop other programs, or use fewer nodes or less load.",
     "backlog": "Some requests were not sent, because too many were waiting for a reply. The latencies leave them out.",
-    "connections": "No process was busy, so the round trips were the limit. The cluster may be faster. Raise connections or "
-    "depth.",
+    "connections": "No process was busy, so the round trips were the limit. The cluster may be faster. Lower node-cpu or, "
+    "for generated requests, raise connections or depth.",
 }
 """The limits that make a run say less about the cluster than it seems to. The only other one is "node"."""
 
@@ -52,9 +54,9 @@ def _was_sent_late(span: SpanMetrics) -> bool:
     return (span["send_delay_ms"] or 0) > tolerated_ms
 
 
-def choose_node_cpu(serving_nodes: int, cores: int) -> float:
+def choose_node_cpu(serving_nodes: int, cores: int, *, is_replay: bool = False) -> float:
     """Return a share of a core with which `serving_nodes` nodes are slower than the generator, on `cores` cores."""
-    available = _CORES_FOR_PRIMARIES * min(1, cores / 2)
+    available = (_CORES_FOR_REPLAY if is_replay else _CORES_FOR_PRIMARIES) * min(1, cores / 2)
     return max(_MIN_NODE_CPU, min(_MAX_NODE_CPU, round(available / serving_nodes, 2)))
 
 
@@ -65,5 +67,5 @@ def warn_of_shared_cores(shard_counts: Iterable[int], cores: int) -> str:
         return ""
     return (
         f"Up to {max(counts)} shards and the load generator share {format_count(cores, 'core')}, so more shards add no "
-        "throughput here. To see what they would gain on machines of their own, add rate=max."
+        "throughput here. To see what they would gain on machines of their own, give rate=max, and leave out any speed."
     )

@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 import platform
 import time
-from collections.abc import Iterable
-from contextlib import closing, suppress
+from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -24,34 +25,55 @@ _SAMPLE_INTERVAL_S = 0.25
 _POLL_TIMEOUT_S = 5.0
 
 
-async def record_cpu_use(use: CpuUse, addresses: Iterable[Address], access: ConnectOptions) -> None:
-    """Add to `use` the CPU time of this thread, this machine and the nodes at `addresses`, until cancelled."""
-    async with asyncio.TaskGroup() as tasks:
-        tasks.create_task(_record_local_use(use))
-        for address in addresses:
-            use.nodes.append(CpuTimeline())
-            tasks.create_task(_record_node_use(use.nodes[-1], AsyncConnection(address, access)))
+class CpuRecorder:
+    """Adds the CPU time of this thread, of this machine and of some nodes to a `CpuUse`."""
 
+    def __init__(self, use: CpuUse, addresses: Iterable[Address], access: ConnectOptions) -> None:
+        """Prepare to add samples to `use`, for the nodes at `addresses`."""
+        self._use = use
+        self._nodes = [(CpuTimeline(), AsyncConnection(address, access)) for address in addresses]
+        use.nodes += [timeline for timeline, _ in self._nodes]
 
-async def _record_local_use(use: CpuUse) -> None:
-    """Sample the CPU time of this thread, which runs the load generator, and of all programs."""
-    while True:
+    def _list_samplers(self) -> list[Callable[[], Awaitable[None]]]:
+        """Return a function for each source of samples."""
+        return [self._sample_local_use, *(partial(_sample_node_use, *node) for node in self._nodes)]
+
+    async def sample(self) -> None:
+        """Take one sample of each source."""
+        await asyncio.gather(*(sampler() for sampler in self._list_samplers()))
+
+    async def run(self) -> None:
+        """Take samples until cancelled. A node that does not reply delays only its own."""
+
+        async def repeat(sampler: Callable[[], Awaitable[None]]) -> None:
+            """Call `sampler` regularly."""
+            while True:
+                await sampler()
+                await asyncio.sleep(_SAMPLE_INTERVAL_S)
+
+        async with asyncio.TaskGroup() as tasks:
+            for sampler in self._list_samplers():
+                tasks.create_task(repeat(sampler))
+
+    async def _sample_local_use(self) -> None:
+        """Sample the CPU time of this thread, which runs the load generator, and of all programs."""
         now_s = time.monotonic()
         busy, idle = _read_cpu_ticks()
-        use.generator.add(now_s, time.thread_time())
-        use.busy_ticks.add(now_s, busy)
-        use.all_ticks.add(now_s, busy + idle)
-        await asyncio.sleep(_SAMPLE_INTERVAL_S)
+        self._use.generator.add(now_s, time.thread_time())
+        self._use.busy_ticks.add(now_s, busy)
+        self._use.all_ticks.add(now_s, busy + idle)
+
+    def close(self) -> None:
+        """Close the connections."""
+        for _, connection in self._nodes:
+            connection.close()
 
 
-async def _record_node_use(timeline: CpuTimeline, connection: AsyncConnection) -> None:
-    """Sample the CPU time that the node of `connection` reports, whenever it replies."""
-    with closing(connection):
-        while True:
-            with suppress(NoReplyError, NodeReplyError):
-                fields = parse_info_fields(await connection.execute([("INFO", "cpu")], _POLL_TIMEOUT_S))
-                timeline.add(time.monotonic(), parse_node_stats(fields, 0).cpu_s)
-            await asyncio.sleep(_SAMPLE_INTERVAL_S)
+async def _sample_node_use(timeline: CpuTimeline, connection: AsyncConnection) -> None:
+    """Add the CPU time that the node of `connection` reports to `timeline`, if it replies."""
+    with suppress(NoReplyError, NodeReplyError):
+        fields = parse_info_fields(await connection.execute([("INFO", "cpu")], _POLL_TIMEOUT_S))
+        timeline.add(time.monotonic(), parse_node_stats(fields, 0).cpu_s)
 
 
 def _read_cpu_ticks() -> tuple[int, int]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Sequence
+from functools import partial
 from itertools import accumulate
 from operator import attrgetter
 from typing import Any
@@ -65,11 +66,12 @@ class CpuTimeline:
         self._times_s.append(time_s)
         self._totals.append(self._totals[-1] + increase if self._totals else 0.0)
 
-    def measure_rate(self, span: TimeSpan) -> float | None:
-        """Return the increase per second within `span`, or None without samples. Outside the samples, there is none."""
+    def measure_rate(self, *spans: TimeSpan) -> float | None:
+        """Return the increase per second within `spans`, or None without samples. Outside the samples, there is none."""
         if len(self._times_s) < 2:
             return None
-        return (self._interpolate(span.end_s) - self._interpolate(span.start_s)) / span.length_s
+        increase = sum(self._interpolate(span.end_s) - self._interpolate(span.start_s) for span in spans)
+        return increase / sum(span.length_s for span in spans)
 
     def _interpolate(self, time_s: float) -> float:
         """Return the total at `time_s`."""
@@ -94,13 +96,13 @@ class CpuUse(Struct):
     busy_ticks: CpuTimeline = field(default_factory=CpuTimeline)
     all_ticks: CpuTimeline = field(default_factory=CpuTimeline)
 
-    def measure(self, span: TimeSpan) -> SpanMetrics:
-        """Return the metrics of CPU use for `span`."""
-        nodes = [rate for timeline in self.nodes if (rate := timeline.measure_rate(span)) is not None]
-        generator = self.generator.measure_rate(span)
+    def measure(self, *spans: TimeSpan) -> SpanMetrics:
+        """Return the metrics of CPU use for `spans` together."""
+        nodes = [rate for timeline in self.nodes if (rate := timeline.measure_rate(*spans)) is not None]
+        generator = self.generator.measure_rate(*spans)
         shares = []
-        if all_ticks := self.all_ticks.measure_rate(span):
-            shares.append((self.busy_ticks.measure_rate(span) or 0) / all_ticks)
+        if all_ticks := self.all_ticks.measure_rate(*spans):
+            shares.append((self.busy_ticks.measure_rate(*spans) or 0) / all_ticks)
         if self.shared_cores:  # A container may have used up its quota on an idle machine.
             shares.append((sum(nodes) + (generator or 0)) / self.shared_cores)
         return {
@@ -114,7 +116,7 @@ class RunObservations(Struct):
     """What a run has observed. Times are monotonic.
 
     Attributes:
-        span: The measured part of the run.
+        span: The measured part of the run. If it has `turns`, only those parts of it count.
         events: For each time in the schedule, the span from the start of its steps until they were complete or undone.
         groups: For each slot, a value that is equal for the slots that have always had the same owner.
             It is a tuple that begins with the name of their first host.
@@ -131,6 +133,7 @@ class RunObservations(Struct):
     log: RequestLog
     groups: Sequence[tuple[str, ...]]
     events: list[TimeSpan] = []
+    turns: list[TimeSpan] = []
     appends: list[Operation] = []
     lost: list[Operation] | None = None
     cpu: CpuUse = field(default_factory=CpuUse)
@@ -160,14 +163,15 @@ class SpanMeter:
             self.outages += find_outages(map(_convert_append, observed.appends), observed.groups)
             self.outages.sort(key=attrgetter("start_s"))
 
-    def measure(self, span: TimeSpan) -> SpanMetrics:
-        """Return the metrics of `METRIC_LABELS` for `span`. One that nothing in the span has measured is None."""
-        first = bisect_left(self._records, span.start_s, key=attrgetter("due_s"))
-        records = self._records[first : bisect_left(self._records, span.end_s, key=attrgetter("due_s"))]
-        served_count = sum(_select_values(self._served, span))
+    def measure(self, *spans: TimeSpan) -> SpanMetrics:
+        """Return the metrics of `METRIC_LABELS` for `spans` together. One that nothing in them has measured is None."""
+        find = partial(bisect_left, self._records, key=attrgetter("due_s"))
+        records = [record for span in spans for record in self._records[find(span.start_s) : find(span.end_s)]]
+        length_s = sum(span.length_s for span in spans)
+        served_count = sum(_select_values(self._served, spans))
         abandoned = [record for record in records if record.has_failed and not record.is_served]
-        outage_s = max(map(span.measure_overlap_s, self.outages), default=0.0)
-        write_times_ms = sorted(1000 * time_s for time_s in _select_values(self._acknowledged, span))
+        outage_s = max((span.measure_overlap_s(outage) for span in spans for outage in self.outages), default=0.0)
+        write_times_ms = sorted(1000 * time_s for time_s in _select_values(self._acknowledged, spans))
         lost = self._observed.lost
         by_node = Counter[Hashable]()
         for record in records:
@@ -175,27 +179,27 @@ class SpanMeter:
                 by_node[record.node] += record.count
         busiest_count = max((count for node, count in by_node.items() if node is not None), default=0)
         return {
-            "length_s": round(span.length_s, 2),
-            "throughput": round(served_count / span.length_s),
+            "length_s": round(length_s, 2),
+            "throughput": round(served_count / length_s),
             **_measure_latencies(records),
             "send_delay_ms": get_quantile(sorted(1000 * (record.sent_s - record.due_s) for record in records), 0.99),
             "errors": sum(record.has_failed or not record.is_served for record in records),
             "abandoned": len(abandoned),
             "abandoned_after_ms": get_quantile(sorted(map(_compute_latency_ms, abandoned)), 0),
-            "skipped": sum(_select_values(self._observed.log.skipped, span)),
+            "skipped": sum(_select_values(self._observed.log.skipped, spans)),
             "redirects": sum(record.redirects for record in records),
             "outage_ms": round(1000 * outage_s) if outage_s >= MIN_OUTAGE_S else 0,
             "acknowledged": len(write_times_ms),
-            "lost": None if lost is None else sum(append.end_s in span for append in lost),
+            "lost": None if lost is None else sum(append.end_s in span for span in spans for append in lost),
             "write_p50_ms": get_quantile(write_times_ms, 0.5),
-            **self._measure_reads([record for record in records if record.is_hit is not None], span),
+            **self._measure_reads([record for record in records if record.is_hit is not None], spans),
             "busiest_percent": _compute_percent(busiest_count, by_node.total()),
-            **self._observed.cpu.measure(span),
+            **self._observed.cpu.measure(*spans),
         }
 
-    def _measure_reads(self, reads: Sequence[RequestRecord], span: TimeSpan) -> SpanMetrics:
-        """Return the staleness and the hit rate of `reads`, the served GETs of `span`."""
-        ages_s = _select_values(self._stale_reads, span)
+    def _measure_reads(self, reads: Sequence[RequestRecord], spans: Sequence[TimeSpan]) -> SpanMetrics:
+        """Return the staleness and the hit rate of `reads`, the served GETs of `spans`."""
+        ages_s = _select_values(self._stale_reads, spans)
         judged_count = sum(read.version is not None for read in reads)
         return {
             "stale_percent": _compute_percent(len(ages_s), judged_count),
@@ -223,9 +227,10 @@ def _measure_latencies(records: Iterable[RequestRecord]) -> SpanMetrics:
     }
 
 
-def _select_values(pairs: Sequence[tuple[float, float]], span: TimeSpan) -> list[float]:
-    """Return the values of those sorted (time, value) `pairs` that lie in `span`."""
-    return [value for _, value in pairs[bisect_left(pairs, (span.start_s,)) : bisect_left(pairs, (span.end_s,))]]
+def _select_values(pairs: Sequence[tuple[float, float]], spans: Sequence[TimeSpan]) -> list[float]:
+    """Return the values of those sorted (time, value) `pairs` that lie in one of `spans`."""
+    parts = (pairs[bisect_left(pairs, (span.start_s,)) : bisect_left(pairs, (span.end_s,))] for span in spans)
+    return [value for part in parts for _, value in part]
 
 
 def _compute_percent(part: int, total: int) -> float | None:

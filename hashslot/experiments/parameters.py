@@ -54,6 +54,7 @@ _PARAMETERS: dict[str, tuple[Any, str]] = {
     "settle": (250, "time after an event that still counts as during it, ms"),
     "after": (3000, "time to measure after the last event, ms"),
     "lasts": (0, "shortest time to measure in all, ms"),
+    "turns": (0, "parts of that time, in which the compared clusters take turns"),
 }
 DEFAULTS = {name: default for name, (default, _) in _PARAMETERS.items()}
 MEANINGS = {name: meaning for name, (_, meaning) in _PARAMETERS.items()} | {"before": "time before the event, ms"}
@@ -61,7 +62,9 @@ GENERATED_LOAD = (
     "rate", "connections", "depth", "fanout", "keys", "size", "reads", "skew", "tags", "split", "hot", "fill", "local_cache"
 )  # fmt: skip
 REPLAYED_LOAD = ("log", "speed", "rdb", "tag")
-OWN_CLUSTER = ("server", "shards", "replicas", "nodes", "zones", "node_timeout", "node_cpu", "sync", "lag", "latency")
+OWN_CLUSTER = (
+    "server", "shards", "replicas", "nodes", "zones", "node_timeout", "node_cpu", "sync", "lag", "latency", "turns"
+)  # fmt: skip
 """The parameters of a cluster that the experiment starts."""
 UNIT_ADVICE = "A time without a unit is in milliseconds. For seconds, write 5s."
 SETTING_PREFIX = "setting_"
@@ -94,7 +97,12 @@ def resolve_values(scenario: Scenario, given: Mapping[str, Any]) -> dict[str, li
         {name: [_convert_value(name, value) for value in list_values(each)] for name, each in chosen.items()}
     )
     unused = ["shards" if any(values["nodes"]) and "shards" not in given else "nodes"]
-    unused += GENERATED_LOAD if any(values["log"]) else REPLAYED_LOAD
+    if not any(values["log"]):
+        unused += REPLAYED_LOAD
+    elif values["rate"] == [MAX_RATE] and "speed" not in given and values["speed"] == [DEFAULTS["speed"]]:
+        unused += ["speed", *(name for name in GENERATED_LOAD if name != "rate")]
+    else:
+        unused += GENERATED_LOAD
     if all(isinstance(keys, str) for keys in values["keys"]):
         unused.append("skew")
     for name in given.keys() & unused:
@@ -122,7 +130,7 @@ def _check_for_existing_cluster(values: Mapping[str, list[Any]], given: Collecti
 def _describe_load(values: Mapping[str, list[Any]]) -> str:
     """Return the kind of run that the parameter `values` ask for, for an error message."""
     if any(values["log"]):
-        return "the replay of a log, whose pace is set by speed"
+        return f"the replay of a log, whose pace is set by either speed or rate={MAX_RATE}"
     return "a run with the keys of a file" if isinstance(values["keys"][0], str) else "a run with generated requests"
 
 

@@ -36,12 +36,14 @@ def capacity(
     depth: int = 16,
     writes: int = 0,
     node_timeout: int = 15_000,  # The default of Redis. With a shorter one, gossip takes much of a small share.
+    warmup: int = 250,
     lasts: int = 3000,
+    turns: int = 6,
 ) -> Steps:
     """How many requests can the cluster serve?
 
     The load is as much as the cluster takes. Each node gets only the share `node-cpu` of a core, so that the nodes are the
-    limit, as they would be on machines of their own.
+    limit, as they would be on machines of their own. The clusters take `turns`, because a machine's speed drifts.
     """
     return []
 

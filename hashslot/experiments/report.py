@@ -18,7 +18,7 @@ from hashslot.experiments.metrics import LATENCY_METRICS, METRIC_LABELS
 from hashslot.experiments.parameters import AUTO, DEFAULTS, MEANINGS
 from hashslot.experiments.phases import name_phases
 from hashslot.experiments.results import MeasuredRun
-from hashslot.formats.charts import ChartLine, TimedLine, draw_bar_chart, draw_time_chart
+from hashslot.formats.charts import ChartLine, TimedLine, ValueSpread, draw_bar_chart, draw_time_chart
 from hashslot.formats.quantities import format_count
 from hashslot.formats.tables import format_table
 from hashslot.lab.load_spec import MAX_RATE
@@ -58,6 +58,7 @@ _MARK_MEANINGS = {
     _LOWER_BOUND: "A lower bound, because the client abandoned requests. To measure all of the wait, raise request-timeout.",
     _WITHIN_SPREAD: "The difference from {} is within the spread of the repeats.",
 }
+_RANGE_OF_TURNS = "The range of the requests served per second is from the slowest turn to the fastest."
 _Groups = dict[tuple[Any, ...], list[ScenarioRun]]
 
 
@@ -164,7 +165,8 @@ class ExperimentReport(Report):
         """Return a line for each mark that a cell of `rows` has."""
         cells = "".join(cell for row in rows for cell in row[1 + len(self.swept) :])
         other = "a row that differs in one parameter" if self.swept else "the phase before"
-        return [f"{mark} {meaning.format(other)}" for mark, meaning in _MARK_MEANINGS.items() if mark in cells]
+        lines = [f"{mark} {meaning.format(other)}" for mark, meaning in _MARK_MEANINGS.items() if mark in cells]
+        return [*lines, _RANGE_OF_TURNS] if "throughput_min" in self.figures else lines
 
     def _describe_servers(self) -> str:
         """Return the servers' versions and the number of cores."""
@@ -225,6 +227,13 @@ class ExperimentReport(Report):
             for index, (key, row) in enumerate(cells.items()):
                 rows.append(["" if index else label, *map(format_value, key), *row])
         return ["metric", *map(format_name, self.swept), *phases, "whole run"], rows
+
+    def _summarize(self, figure: str, runs: list[ScenarioRun], unit: int = 1) -> ValueSpread:
+        """Return the minimum, median and maximum of `figure`. Those of the throughput include the turns of `runs`."""
+        lowest, middle, highest = super()._summarize(figure, runs, unit)
+        lowest = min([lowest, *(value / unit for value in collect_values(f"{figure}_min", runs))])
+        highest = max([highest, *(value / unit for value in collect_values(f"{figure}_max", runs))])
+        return lowest, middle, highest
 
     def _format_cell(self, metric: str, prefix: str, key: tuple[Any, ...], groups: _Groups) -> str:
         """Return the cell of `metric` for the runs `groups[key]`, in the phase that `prefix` selects."""
@@ -296,6 +305,8 @@ class ExperimentReport(Report):
             parts.append(f"{format_count(down_count, 'run')} ended without recovery")
         if methods := sorted({run.figures["method_used"] for run in self.runs} - {""}):
             parts.append(f"{' or '.join(methods)} migration")
+        if metric == "throughput" and "throughput_min" in self.figures:
+            parts.append("bars: slowest to fastest turn")
         if metric in LATENCY_METRICS and any(collect_values("abandoned", self.runs)):
             parts.append("abandoned requests cut the latency off")
         fixed = self._format_fixed_parameters(

@@ -58,7 +58,10 @@ def summarize_run(observed: RunObservations, parameters: dict[str, Any], seed: i
 
     spans = divide_run(run, observed.events, meter.outages, meter.failures_s, parameters["settle"] / 1000)
     phases = {shift(span): meter.measure(span) for span in spans}
-    whole = meter.measure(run)
+    measured = observed.turns or [run]
+    whole = meter.measure(*measured)
+    if throughputs := [meter.measure(turn)["throughput"] or 0 for turn in observed.turns]:
+        whole |= {"throughput_min": min(throughputs), "throughput_max": max(throughputs)}
     judge = partial(find_limit, node_cpu=parameters["node_cpu"], is_paced=observed.is_paced)
     phase_limits = {f"{span.name}_limit": judge(metrics) for span, metrics in phases.items()}
     limits = list(dict.fromkeys(filter(None, [judge(whole), *phase_limits.values()])))
@@ -88,7 +91,7 @@ def summarize_run(observed: RunObservations, parameters: dict[str, Any], seed: i
         {**whole, **observed.totals, **by_phase, **verdicts, "notes": " ".join(notes), **metadata},
         events=list(map(shift, observed.events)),
         phases=phases,
-        intervals={shift(span): meter.measure(span) for span in _list_intervals(run)},
+        intervals={shift(span): meter.measure(span) for part in measured for span in _list_intervals(part)},
         notes=notes,
     )
 
@@ -96,7 +99,8 @@ def summarize_run(observed: RunObservations, parameters: dict[str, Any], seed: i
 def _describe_outages(outages: list[TimeSpan], observed: RunObservations) -> list[str]:
     """Return a note on each of the longest `outages` in a run without steps, with the time by which to find its cause."""
     run = observed.span
-    merged = [outage for outage in merge_outages(outages) if run.measure_overlap_s(outage)]
+    measured = observed.turns or [run]
+    merged = [outage for outage in merge_outages(outages) if any(span.measure_overlap_s(outage) for span in measured)]
     longest = sorted(merged, key=lambda outage: -outage.length_s)[:_MAX_LISTED_OUTAGES]
     notes = []
     for outage in sorted(longest, key=lambda outage: outage.start_s):

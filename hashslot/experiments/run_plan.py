@@ -29,6 +29,7 @@ _MAX_RUN_MS = 20 * 60_000
 MAX_REQUESTS = 3_000_000
 """Each request takes about 400 bytes until its run has been analysed."""
 _MIN_NODE_CPU = 0.01
+_NODE_BYTES = 50_000_000
 _KEY_OVERHEAD_BYTES = 200
 _ALLOCATION_FACTOR = 1.25
 _RANGES = {
@@ -49,6 +50,7 @@ _RANGES = {
     "settle": (0, _MAX_RUN_MS),
     "after": (_MIN_MEASURED_MS, _MAX_RUN_MS),
     "lasts": (0, _MAX_RUN_MS),
+    "turns": (0, 1000),
 }
 _NODE_SETTINGS = {"save": "", "appendonly": "no", "repl-diskless-sync-delay": "0", "cluster-allow-replica-migration": "no"}
 """As in the simulator, nodes keep no data on disk, and a replica stays in its shard. Replicas sync without delay."""
@@ -88,6 +90,13 @@ class ExperimentPlan(Struct, frozen=True):
         """Whether all loads have a fixed rate."""
         return all(load.is_paced for load in self.loads)
 
+    @property
+    def turns_s(self) -> list[float]:
+        """The length of each turn, or nothing if the run is measured in one piece. A short run has fewer turns."""
+        length_ms = self.parameters["lasts"] or self.parameters["after"]
+        count = int(min(self.parameters["turns"], length_ms // _MIN_MEASURED_MS))
+        return [length_ms / count / 1000 for _ in range(count)]
+
     def get_seconds(self, name: str) -> float:
         """Return the duration that the parameter `name` holds, in seconds."""
         return float(self.parameters[name]) / 1000
@@ -108,6 +117,8 @@ def plan_run(scenario: Scenario, parameters: dict[str, Any], target: ServerProgr
         planner.adopt_cluster(list(map(len, existing.shards)))
     tables = list_step_tables(scenario, parameters)
     steps = planner.plan(tables)
+    if steps and parameters["turns"]:
+        raise ScenarioError("A run with steps must be measured in one piece. Leave out turns.")
     settings = {} if existing else _build_settings(parameters)
     if any(step.action == "balance" for step in steps):
         if parameters["method"] != "auto":
@@ -131,7 +142,7 @@ def _describe_existing_cluster(cluster: ExistingCluster) -> dict[str, Any]:
         "replicas": max(map(len, cluster.shards)) - 1,
         "node_timeout": min(cluster.node_timeout_ms, _RANGES["node_timeout"][1]),
         "zones": 1,
-        **dict.fromkeys(("node_cpu", "sync", "lag", "latency"), 0),
+        **dict.fromkeys(("node_cpu", "sync", "lag", "latency", "turns"), 0),
     }
 
 
@@ -210,7 +221,8 @@ def _build_load(parameters: Mapping[str, Any], shards: int) -> LoadSpec:
     """Return the lab's load for `parameters`. Raises: ScenarioError if it is invalid."""
     pairs = [("replica_reads", parameters["replica_reads"])]
     if "log" in parameters:
-        pairs += [("file", parameters["log"]), ("speed", parameters["speed"])]
+        pace = "speed" if "speed" in parameters else "rate"
+        pairs += [("file", parameters["log"]), (pace, parameters[pace])]
         pairs += [("tag", rule) for rule in parameters["tag"].split() if rule != "none"]
         if parameters["rdb"]:
             pairs.append(("rdb", parameters["rdb"]))
@@ -247,20 +259,48 @@ def _check_length(plan: ExperimentPlan) -> None:
     """Raise ScenarioError if the schedule of `plan` is too long, or its load sends too many requests to record."""
     last_ms = max((step.at_ms + (step.lasts_ms or 0) for step in plan.steps), default=0)
     parameters = plan.parameters
-    length_ms = parameters["warmup"] + max(parameters["lasts"], last_ms + parameters["settle"] + parameters["after"])
+    warmup_ms = parameters["warmup"] * max(1, len(plan.turns_s))
+    length_ms = warmup_ms + max(parameters["lasts"], last_ms + parameters["settle"] + parameters["after"])
     if length_ms > _MAX_RUN_MS or max(load.rate for load in plan.loads) * length_ms / 1000 > MAX_REQUESTS:
         raise ScenarioError(
             f"A run can last {_MAX_RUN_MS // 60_000} minutes, and send {MAX_REQUESTS:,} requests. Shorten it, or lower rate."
         )
 
 
+def _count_value_bytes(plan: ExperimentPlan) -> int:
+    """Return the size of the generated values of `plan`, with their replicas."""
+    loads = [load for load in plan.loads if not load.sources and not load.fill]
+    return int(max((load.keys * load.size for load in loads), default=0) * (1 + plan.parameters["replicas"]))
+
+
+def group_plans(plans: Sequence[ExperimentPlan], memory_bytes: int) -> list[list[ExperimentPlan]]:
+    """Divide `plans` into those that take turns with each other, in order.
+
+    The clusters of a group run at the same time, so they must fit into half of `memory_bytes`, which is 0 if unknown.
+    """
+    groups: list[list[ExperimentPlan]] = []
+    for plan in plans:
+        if groups and _can_take_turns([*groups[-1], plan], memory_bytes):
+            groups[-1].append(plan)
+        else:
+            groups.append([plan])
+    return groups
+
+
+def _can_take_turns(plans: Sequence[ExperimentPlan], memory_bytes: int) -> bool:
+    """Return whether `plans` have the same number of turns, and their clusters fit into half of `memory_bytes`."""
+    if not plans[0].turns_s or len({len(plan.turns_s) for plan in plans}) > 1:
+        return False
+    node_count = sum(len(shard) for plan in plans for shard in plan.shards)
+    needed_bytes = node_count * _NODE_BYTES + sum(map(_count_value_bytes, plans))
+    return node_count <= MAX_NODES and (not memory_bytes or needed_bytes <= memory_bytes / 2)
+
+
 def check_memory(plan: ExperimentPlan, memory_bytes: int) -> None:
     """Raise ScenarioError if the generated values of `plan` alone exceed `memory_bytes`, which is 0 if unknown."""
     if not memory_bytes or plan.existing or plan.settings.get("maxmemory", "0") != "0":
         return
-    loads = [load for load in plan.loads if not load.sources and not load.fill]
-    needed_bytes = max((load.keys * load.size for load in loads), default=0) * (1 + plan.parameters["replicas"])
-    if needed_bytes > memory_bytes:
+    if (needed_bytes := _count_value_bytes(plan)) > memory_bytes:
         raise ScenarioError(
             f"The values and their replicas need {needed_bytes / 1e9:,.1f} GB, and this machine has "
             f"{memory_bytes / 1e9:,.1f} GB. Lower keys or size."

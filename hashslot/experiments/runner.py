@@ -1,12 +1,16 @@
-"""Performs one run: starts a cluster, applies the load and the steps, and cleans up. Performs I/O: through the lab."""
+"""Performs runs: starts a cluster, applies the load and the steps, and cleans up. Performs I/O: through the lab.
+
+A machine's speed drifts within seconds, so runs that follow each other can differ by more than their parameters explain.
+Runs with `turns` therefore have their clusters at the same time, and get the load in short turns.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import gc
 import time
-from collections.abc import Callable, Sequence
-from contextlib import AsyncExitStack, closing
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AsyncExitStack, closing, contextmanager
 from itertools import groupby
 from pathlib import Path
 
@@ -16,8 +20,9 @@ from hashslot.client.asynchronous import NoReplyError
 from hashslot.client.replies import NodeReplyError
 from hashslot.experiments.event_loop import finish_despite_cancel
 from hashslot.experiments.existing import choose_key_prefix, remove_keys
-from hashslot.experiments.machine import record_cpu_use
+from hashslot.experiments.machine import CpuRecorder
 from hashslot.experiments.metrics import CpuUse, RunObservations, SpanMetrics
+from hashslot.experiments.permissions import check_permissions
 from hashslot.experiments.phases import TimeSpan
 from hashslot.experiments.run_plan import MAX_REQUESTS, ExperimentPlan
 from hashslot.experiments.schedule import PlannedStep
@@ -41,37 +46,61 @@ _CHECK_TIMEOUT_S = 10.0
 _WATCH_INTERVAL_S = 0.1
 
 
-async def perform_run(
-    plan: ExperimentPlan, seed: int, recording: Path | None, show: Callable[[str], None]
-) -> RunObservations:
-    """Run `plan` on a new or a running cluster, and return what was observed. `show` receives the name of each stage.
+async def perform_runs(
+    plans: Sequence[ExperimentPlan], seed: int, recordings: Sequence[Path | None], show: Callable[[str], None]
+) -> list[RunObservations]:
+    """Run `plans`, which take turns if there are several, and return what each has observed.
 
-    Raises: ScenarioError if the cluster cannot be started, or a step fails.
+    `recordings` has a file or None for each plan. `show` receives the name of each stage.
+
+    Raises: ScenarioError if a cluster cannot be started, or a step fails.
     """
+    machine = asyncio.Lock()  # It is fair, so the runs get it in a fixed rotation.
+    if len(plans) == 1:  # A task group would drop the result that a run can return after Ctrl-C.
+        return [await _perform_run(plans[0], seed, recordings[0], show, machine)]
+    try:
+        async with asyncio.TaskGroup() as group:
+            tasks = [
+                group.create_task(_perform_run(plan, seed, recording, show, machine))
+                for plan, recording in zip(plans, recordings, strict=True)
+            ]
+    except ExceptionGroup as errors:
+        raise errors.exceptions[0] from None
+    return [task.result() for task in tasks]
+
+
+async def _perform_run(
+    plan: ExperimentPlan, seed: int, recording: Path | None, show: Callable[[str], None], machine: asyncio.Lock
+) -> RunObservations:
+    """Run `plan` on a new or a running cluster, and return what was observed. Its start holds `machine`."""
     options = _build_lab_options(plan, seed)
     try:
         async with AsyncExitStack() as exit_stack:
-            show(
-                f"connecting to {plan.existing}"
-                if plan.existing
-                else f"starting {format_count(options.nodes, 'node')} of {plan.server}"
-            )
-            lab = await open_lab(options, exit_stack, lambda _: None)
-            cluster = ExperimentCluster(lab, plan)
-            if plan.existing:
-                removal = remove_keys(lab.generator, cluster.list_written_keys(), options.naming.prefix, show)
-                exit_stack.push_async_callback(finish_despite_cancel, removal)
-            await cluster.prepare(show)
-            if recording is not None:
-                await lab.monitor.poll_heat()
-                lab.record_frames(exit_stack.enter_context(recording.open("w", encoding="utf-8")))
-            if share := plan.parameters["node_cpu"]:
-                throttle = CpuThrottle(share, plan.get_seconds("node_timeout"))
-                await cluster.start_throttle(exit_stack.enter_context(closing(throttle)))
+            async with machine:
+                show(
+                    f"connecting to {plan.existing}"
+                    if plan.existing
+                    else f"starting {format_count(options.nodes, 'node')} of {plan.server}"
+                )
+                lab = await open_lab(options, exit_stack, lambda _: None)
+                cluster = ExperimentCluster(lab, plan)
+                if plan.existing:
+                    await check_permissions(lab, plan)
+                    removal = remove_keys(lab.generator, cluster.list_written_keys(), options.naming.prefix, show)
+                    exit_stack.push_async_callback(finish_despite_cancel, removal)
+                await cluster.prepare(show)
+                if recording is not None:
+                    await lab.monitor.poll_heat()
+                    lab.record_frames(exit_stack.enter_context(recording.open("w", encoding="utf-8")))
+                throttle = None
+                if share := plan.parameters["node_cpu"]:
+                    throttle = exit_stack.enter_context(closing(CpuThrottle(share, plan.get_seconds("node_timeout"))))
+                    await throttle.set_nodes({})  # Its start must not disturb a turn.
             if gc.isenabled():  # A collection would stall the load, and show as latency.
                 gc.disable()
                 exit_stack.callback(gc.enable)
-            return await _RunMeasurement(lab, cluster, plan, show).run(is_recorded=recording is not None)
+            with closing(_RunMeasurement(lab, cluster, plan, throttle, show)) as measurement:
+                return await measurement.run(machine, is_recorded=recording is not None)
     except (ActionError, NotStarted, ClusterNotFoundError, NoReplyError, NodeReplyError, OSError) as error:
         raise ScenarioError(f"The run on {plan.server} has failed: {error}") from error
 
@@ -92,33 +121,41 @@ def _build_lab_options(plan: ExperimentPlan, seed: int) -> LabOptions:
 class _RunMeasurement:
     """The part of a run that is under load."""
 
-    def __init__(self, lab: LabParts, cluster: ExperimentCluster, plan: ExperimentPlan, show: Callable[[str], None]) -> None:
+    def __init__(
+        self, lab: LabParts, cluster: ExperimentCluster, plan: ExperimentPlan, throttle: CpuThrottle | None,
+        show: Callable[[str], None],
+    ) -> None:  # fmt: skip
         """Prepare to apply the load and the steps of `plan` to the filled `cluster`."""
         self._lab = lab
         self._cluster = cluster
         self._plan = plan
+        self._throttle = throttle
         self._show = show
         self._log = lab.generator.start_log()
         self._cpu = CpuUse(0 if plan.existing else count_usable_cpus())
+        self._cpu_recorder = CpuRecorder(self._cpu, map(lab.monitor.get_address, lab.monitor.sample.nodes), lab.access)
         self._notes: list[str] = []
         self._has_recovered = True
         self._replay_error = ""
         self._tasks = asyncio.TaskGroup()
 
-    async def run(self, *, is_recorded: bool) -> RunObservations:
-        """Measure, and return the observations. If `is_recorded`, the lab's monitor runs meanwhile."""
+    def close(self) -> None:
+        """Close the connections that sample the CPU use."""
+        self._cpu_recorder.close()
+
+    async def run(self, machine: asyncio.Lock, *, is_recorded: bool) -> RunObservations:
+        """Measure, and return the observations. A turn holds `machine`. If `is_recorded`, the lab's monitor runs."""
         try:
             async with self._tasks:
-                addresses = list(map(self._lab.monitor.get_address, self._lab.monitor.sample.nodes))
-                watchers = [
-                    self._tasks.create_task(self._watch_load()),
-                    self._tasks.create_task(record_cpu_use(self._cpu, addresses, self._lab.access)),
-                ]
+                watchers = [self._tasks.create_task(self._watch_load())]
                 if is_recorded:
                     watchers.append(self._tasks.create_task(self._lab.monitor.run(with_heat=False)))
                     self._notes.append("Recording polls the nodes, which raises the p99. Measure latency without it.")
-                await self._warm_up()
-                observed = await self._measure()
+                if self._plan.turns_s:
+                    observed = await self._measure_in_turns(machine)
+                else:
+                    watchers.append(self._tasks.create_task(self._cpu_recorder.run()))
+                    observed = await self._measure()
                 for watcher in watchers:
                     watcher.cancel()
         except ExceptionGroup as errors:
@@ -135,16 +172,29 @@ class _RunMeasurement:
         observed.notes = self._notes
         return observed
 
-    async def _warm_up(self) -> None:
-        """Start the load, and wait until its initial data is loaded and the warm-up has passed."""
+    async def _start_load(self) -> None:
+        """Throttle the nodes, start the load, and wait until its initial data is loaded."""
         generator = self._lab.generator
-        generator.set_load(self._plan.load, self._add_replay_event)
+        if self._throttle is not None:
+            await self._cluster.start_throttle(self._throttle)
+        if generator.replay is not None:
+            generator.replay.log.resume()
+        else:
+            generator.set_load(self._plan.load, self._add_replay_event)
         while generator.replay is not None and generator.replay.describe()["state"] == "loading":
             self._show(f"loading keys: {generator.replay.log.stats.keys_loaded:,}")
             await asyncio.sleep(_WATCH_INTERVAL_S)
-        self._show("warming up")
-        await self._lab.monitor.poll()
-        await asyncio.sleep(self._plan.get_seconds("warmup"))
+
+    async def _pause_load(self) -> None:
+        """Release the nodes, and wait until they are idle. `_start_load` continues a log from where it is."""
+        generator = self._lab.generator
+        if self._throttle is not None:
+            await self._throttle.set_nodes({})
+        if generator.replay is not None:
+            await generator.replay.log.pause()
+        else:
+            generator.set_load(LoadSpec(rate=0))
+            await generator.wait_until_idle()
 
     def _add_replay_event(self, kind: str, text: str) -> None:
         """Pass an event of the log's replay to the timeline, and keep it in case that it explains a failure."""
@@ -161,32 +211,63 @@ class _RunMeasurement:
             await asyncio.sleep(_WATCH_INTERVAL_S)
         raise ActionError("it has sent too many requests to record. Shorten it, or lower the load.")
 
-    async def _measure(self) -> RunObservations:
-        """Send checked writes while the schedule runs, and return the run's span, events and CPU use."""
+    @contextmanager
+    def _send_checked_writes(self) -> Iterator[None]:
+        """Send the plan's checked writes, if it has any, until the block ends."""
+        lab = self._lab
         parameters = self._plan.parameters
+        stop = asyncio.Event()
+        if rate := parameters["writes"] * self._plan.shard_counts[0]:
+            self._tasks.create_task(lab.writes.write(rate, parameters["wait"], stop, lambda: lab.monitor.sample.owners))
+        yield
+        stop.set()
+
+    async def _measure(self) -> RunObservations:
+        """Warm up, run the schedule under load, and return the observations."""
+        await self._start_load()
+        self._show("warming up")
+        await self._lab.monitor.poll()
+        await asyncio.sleep(self._plan.get_seconds("warmup"))
         self._show("measuring")
         start_s = time.monotonic()
-        write_rate = parameters["writes"] * self._plan.shard_counts[0]
-        stop_writing = asyncio.Event()
-        if write_rate:
-            lab = self._lab
-            writing = lab.writes.write(write_rate, parameters["wait"], stop_writing, lambda: lab.monitor.sample.owners)
-            self._tasks.create_task(writing)
-        try:
-            events = await self._run_schedule(start_s)
-        except asyncio.CancelledError:
-            if self._plan.steps or not self._plan.existing:
-                raise
-            events = []
-            self._end_watch_early(time.monotonic() - start_s)
-        stop_writing.set()
+        with self._send_checked_writes():
+            try:
+                events = await self._run_schedule(start_s)
+            except asyncio.CancelledError:
+                if self._plan.steps or not self._plan.existing:
+                    raise
+                events = []
+                self._end_watch_early(time.monotonic() - start_s)
         span = TimeSpan(start_s, time.monotonic())
         await self._drain(span)
+        return replace(await self._collect_observations(span), events=events)
+
+    async def _measure_in_turns(self, machine: asyncio.Lock) -> RunObservations:
+        """Apply the load for each turn while holding `machine`, and return the observations."""
+        turns = []
+        for number, length_s in enumerate(self._plan.turns_s, 1):
+            async with machine:
+                self._show(f"measuring, turn {number} of {len(self._plan.turns_s)}")
+                await self._start_load()
+                await asyncio.sleep(self._plan.get_seconds("warmup"))
+                await self._cpu_recorder.sample()
+                start_s = time.monotonic()
+                with self._send_checked_writes():
+                    await asyncio.sleep(length_s)
+                turns.append(TimeSpan(start_s, time.monotonic()))
+                await self._cpu_recorder.sample()
+                await self._pause_load()
+        async with machine:  # The other runs have their last turns before this one cleans up.
+            span = TimeSpan(turns[0].start_s, turns[-1].end_s)
+            return replace(await self._collect_observations(span), turns=turns)
+
+    async def _collect_observations(self, span: TimeSpan) -> RunObservations:
+        """Return the observations of the run that has measured `span`."""
         await self._lab.monitor.poll()
         cluster = self._cluster  # The last layout shows what a user has moved by hand.
         groups = list(zip(cluster.list_initial_hosts(), *cluster.layouts[1:], self._lab.monitor.sample.owners, strict=True))
         return RunObservations(
-            span, self._log, groups, events, cpu=self._cpu, is_paced=self._plan.is_paced, has_recovered=self._has_recovered,
+            span, self._log, groups, cpu=self._cpu, is_paced=self._plan.is_paced, has_recovered=self._has_recovered,
             clock_offset_s=time.time() - time.monotonic(),
         )  # fmt: skip
 

@@ -1,4 +1,4 @@
-"""Plans all runs of an experiment, and performs one after another. Performs I/O: files, and through the runner."""
+"""Plans all runs of an experiment, and performs them. Performs I/O: files, and through the runner."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from hashslot.experiments.machine import collect_metadata
 from hashslot.experiments.parameters import AUTO, resolve_values
 from hashslot.experiments.provenance import describe_run, list_caveats
 from hashslot.experiments.results import MeasuredRun, summarize_run
-from hashslot.experiments.run_plan import ExperimentPlan, check_memory, plan_run
-from hashslot.experiments.runner import perform_run
+from hashslot.experiments.run_plan import ExperimentPlan, check_memory, group_plans, plan_run
+from hashslot.experiments.runner import perform_runs
 from hashslot.experiments.throttle import CAN_THROTTLE
 from hashslot.formats.quantities import format_count
 from hashslot.lab.load_spec import InvalidLoadError, LoadSpec
@@ -33,6 +33,11 @@ from hashslot.simulation.values import ScenarioError
 from hashslot.sweeps.cli import check_writable
 from hashslot.sweeps.scenario import Scenario
 from hashslot.sweeps.sweep import combine_values
+
+_SEVERAL_GROUPS = (
+    "Not all clusters took turns with each other, because they had other turns, or too many nodes or keys to run at once. "
+    "A change in the machine's speed may look like a difference between them."
+)
 
 
 def plan_sweep(scenario: Scenario, given: Mapping[str, Any], access: ConnectOptions | None = None) -> list[ExperimentPlan]:
@@ -64,7 +69,8 @@ def _resolve_node_cpu(plans: list[ExperimentPlan]) -> list[ExperimentPlan]:
     """Return `plans` with a number in place of node-cpu=auto. It is the same for all, so that they can be compared."""
     share = 0.0
     if CAN_THROTTLE and not all(plan.is_paced for plan in plans):
-        share = choose_node_cpu(max(map(_count_serving_nodes, plans)), count_usable_cpus())
+        is_replay = any(plan.load.replay for plan in plans)
+        share = choose_node_cpu(max(map(_count_serving_nodes, plans)), count_usable_cpus(), is_replay=is_replay)
     return [
         replace(plan, parameters=plan.parameters | {"node_cpu": share}) if plan.parameters["node_cpu"] == AUTO else plan
         for plan in plans
@@ -124,27 +130,32 @@ def perform_sweep(
 ) -> Iterator[MeasuredRun]:
     """Run each of `plans` with each of `seeds`, and yield the results.
 
-    The plans take turns, so that a change in the machine's load affects all alike. `on_progress` receives the numbers of
-    finished and of all runs, and the current stage.
+    Each seed runs all plans, so that a change in the machine's load affects them alike. `on_progress` receives the numbers
+    of finished and of all runs, and the current stage. Runs that take turns count as one.
 
     Raises: ScenarioError if a run fails.
     """
-    count = len(plans) * len(seeds)
-    recordings = name_recordings(recording, count)
+    recordings = name_recordings(recording, len(plans) * len(seeds))
     _check_recordings(recordings, plans)
+    paths = iter(recordings)
     note = warn_of_shared_cores((shards for plan in plans for shards in plan.shard_counts), count_usable_cpus())
-    for index, (seed, plan) in enumerate(product(seeds, plans)):
-        path = recordings[index] if recordings else None
-        description = describe_run(plan, seed)
+    groups = group_plans(plans, read_total_memory_bytes())
+    for index, (seed, group) in enumerate(product(seeds, groups)):
+        descriptions = [describe_run(plan, seed) for plan in group]
+        show = partial(on_progress, index, len(seeds) * len(groups))
+        runs = perform_runs(group, seed, [next(paths, None) for _ in group], show)
         is_interrupted = False
         try:
-            observed = run_in_thread(perform_run(plan, seed, path, partial(on_progress, index, count)))
+            observations = run_in_thread(runs)
         except InterruptedWithResult as interrupt:
-            observed = interrupt.result
+            observations = interrupt.result
             is_interrupted = True
-        observed.notes += list_caveats(plan, description["file_system"])
-        if note and not plan.parameters["node_cpu"] and not plan.existing:
-            observed.notes.append(note)
-        yield summarize_run(observed, plan.parameters, seed, collect_metadata(plan.server) | description)
+        for plan, description, observed in zip(group, descriptions, observations, strict=True):
+            observed.notes += list_caveats(plan, description["file_system"])
+            if note and not plan.parameters["node_cpu"] and not plan.existing:
+                observed.notes.append(note)
+            if plan.turns_s and len(groups) > 1:
+                observed.notes.append(_SEVERAL_GROUPS)
+            yield summarize_run(observed, plan.parameters, seed, collect_metadata(plan.server) | description)
         if is_interrupted:
             raise KeyboardInterrupt

@@ -138,9 +138,11 @@ def _throttle(nodes: dict[int, _ThrottledNode], share: float, max_stop_s: float)
     """Throttle the `nodes`, by process ID, until stdin is closed. Each line of stdin replaces them, and is acknowledged."""
     previous_s = time.monotonic()
     while True:
-        if select.select([sys.stdin], [], [], _TICK_S)[0]:
+        if select.select([sys.stdin], [], [], _TICK_S if nodes else None)[0]:
             if not (line := sys.stdin.readline()):
                 return
+            if not nodes:  # The idle time earns no credit.
+                previous_s = time.monotonic()
             ports = dict(json.loads(line))
             for pid in nodes.keys() - ports.keys():
                 nodes.pop(pid).release()

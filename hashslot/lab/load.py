@@ -169,6 +169,7 @@ class LoadGenerator(RetryingClient[GeneratedUnit]):
         is_running = self._scheduler is not None and not self._scheduler.done()
         if self.replay and is_running and spec and previous and replace(previous, speed=spec.speed) == spec:
             self.load, self.replay.log.speed = load, spec.speed
+            self.replay.log.is_paced = load.is_paced
             self.replay.log.replica_share = load.replica_reads
             self._restart_replica_finder()
             return
@@ -186,6 +187,7 @@ class LoadGenerator(RetryingClient[GeneratedUnit]):
         self._sampler = sampler
         if self.replay is not None:
             self.replay.log.replica_share = load.replica_reads
+            self.replay.log.is_paced = load.is_paced
             self.replay.log.on_finished = self.on_finished
             self._scheduler = self._spawn(self.replay.run())
         elif sampler is not None:

@@ -161,9 +161,10 @@ def parse_load(text: str) -> LoadSpec:
     pairs = [_split_parameter(token.strip().replace("\\,", ",")) for token in re.split(r"(?<!\\),", text) if token.strip()]
     given = dict(pairs)
     if "file" in given:
-        _refuse_parameters(pairs, _GENERATED_PARAMETERS, "does not apply to file=. Set the pace with speed=10")
+        fixed = [(name, value) for name, value in pairs if (name, value.lower()) != ("rate", MAX_RATE)]
+        _refuse_parameters(fixed, _GENERATED_PARAMETERS, "does not apply to file=. Set the pace with speed=10")
         replica_reads = _parse_in_range("replica_reads", given.get("replica_reads", "0"), 0, 1)
-        return LoadSpec(replay=_parse_replay(pairs), replica_reads=replica_reads)
+        return LoadSpec(replay=_parse_replay(pairs), replica_reads=replica_reads, is_paced=fixed == pairs)
     _refuse_parameters(pairs, _REPLAY_PARAMETERS, "applies only to the replay of a log. Example: file=shop.log,speed=10")
     key_source = given.pop("keys") if _parse_number(given.get("keys", "1")) is None else ""
     if mask_url(key_source) != key_source:  # The load's text is shown on the page, and recorded.

@@ -21,6 +21,8 @@ from itertools import accumulate, islice, repeat
 from random import Random
 from typing import Any
 
+from msgspec.structs import replace
+
 from hashslot.client.asynchronous import AsyncConnectionPool
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import Address, parse_redirection
@@ -43,6 +45,10 @@ _TICK_S = 0.01
 _UNITS_PER_TURN = 100
 """The event loop gets a turn after this many operations."""
 _MAX_PENDING = 20_000
+_UNPACED_DEPTH = 16
+"""A replay that is not paced has this many operations pending for each node, like the load generator's pipelines."""
+_MAX_KEPT_UNITS = 200_000
+"""A replay that is not paced keeps a log of up to this many operations in memory, because parsing would be its limit."""
 _MAX_PENDING_KEYS = 200
 """Fewer are pending while an RDB file is loaded, because values can be large."""
 _MAX_LAG_S = 1.0
@@ -53,6 +59,8 @@ _MAX_SHUFFLED_KEYS = 100_000
 _MAX_TRACED_VALUE_BYTES = 16 << 20
 _DUMP_OPTIONS = SaveOptions(version=RDB_VERSION_OLDEST_WRITTEN)
 """Redis 7.0 cannot restore the sets and streams of later versions."""
+_PreparedOperation = tuple[LoggedOperation, ReplayUnit | None]
+"""An operation of the log with the requests that replay it, or with None if it is not sent."""
 
 
 @dataclass(slots=True)
@@ -89,7 +97,7 @@ class ReplayStats:
 class LogReplay(RetryingClient[ReplayUnit]):
     """Sends the requests of a MONITOR log, an AOF or a key list to a cluster. A key list is sent as GETs.
 
-    `speed` and `repeat` may be changed while it runs.
+    `speed`, `repeat` and `is_paced` may be changed while it runs. Unless it `is_paced`, it sends all that the cluster takes.
     """
 
     def __init__(
@@ -122,6 +130,7 @@ class LogReplay(RetryingClient[ReplayUnit]):
         self._log = _open_file(log, (LoggedRequest, KeyCount), "it has no requests to replay. Give a MONITOR log.")
         self._rdb = rdb and _open_file(rdb, (StoredKey, FunctionRecord), "it is not an RDB file with keys.")
         self.speed, self.repeat = speed, repeat
+        self.is_paced = True
         self.stats = ReplayStats()
         self._tags = TagRules(tags)
         self._builder = RequestBuilder(self._tags)
@@ -130,6 +139,10 @@ class LogReplay(RetryingClient[ReplayUnit]):
         super().__init__(pool, timeout_s=timeout_s, retry_interval_s=_RETRY_INTERVAL_S)
         self.set_members(addresses)
         self._pending = 0
+        self._has_finished_unit = asyncio.Event()
+        self._may_send = asyncio.Event()
+        self._may_send.set()
+        self._kept: list[_PreparedOperation] = []
         self._latencies: deque[float] = deque(maxlen=_MAX_LATENCIES)
         self._random = Random(0)
         self._tasks = asyncio.TaskGroup()
@@ -145,6 +158,15 @@ class LogReplay(RetryingClient[ReplayUnit]):
         self._latencies.clear()
         return latencies
 
+    async def pause(self) -> None:
+        """Send no more of the log until `resume`, and wait until every request has ended."""
+        self._may_send.clear()
+        await self._wait_until_pending(0)
+
+    def resume(self) -> None:
+        """Continue after `pause`, without making up for its time."""
+        self._may_send.set()
+
     async def run(self) -> ReplayStats:
         """Load the RDB file, replay the log, and return the totals once every request has ended. Call it only once.
 
@@ -158,7 +180,7 @@ class LogReplay(RetryingClient[ReplayUnit]):
                 while not self.stats.passes or self.repeat:
                     await self._send_log()
                     self.stats.passes += 1
-                    await asyncio.sleep(_TICK_S)
+                    await asyncio.sleep(_TICK_S if self.is_paced or not self._pending else 0)
                 await self._wait_until_pending(0)
         except* PlanError as errors:
             raise errors.exceptions[0] from None
@@ -184,22 +206,44 @@ class LogReplay(RetryingClient[ReplayUnit]):
     async def _send_log(self) -> None:
         """Send each operation of the log when it is due."""
         due_s, latest_s = time.monotonic(), None
-        for number, operation in enumerate(self._read_operations()):
+        for number, (operation, unit) in enumerate(self._prepare_operations()):
             time_s = operation.request.time_s
             if time_s is None or not math.isfinite(time_s):
                 gap_s = operation.request_count / UNTIMED_RATE
             else:
                 gap_s = 0.0 if latest_s is None else max(0.0, time_s - latest_s)
                 latest_s = time_s if latest_s is None else max(latest_s, time_s)
-            due_s = await self._wait_until_due(due_s, gap_s)
+            if self.is_paced:
+                due_s = await self._wait_until_due(due_s, gap_s)
+            elif self._pending >= (limit := _UNPACED_DEPTH * max(1, len(self._lanes))):
+                await self._wait_until_pending(limit - 1)
             if not number % _UNITS_PER_TURN:
                 await self._wait_until_pending(_MAX_PENDING)
-            if any(map(uses_other_database, operation.flatten())):  # No client could have selected that database.
+            if not self._may_send.is_set():
+                await self._may_send.wait()
+                due_s = time.monotonic()
+            if unit is not None:
+                has_due_time = self.is_paced and self.speed < math.inf
+                self._submit(replace(unit), _round_up_to_tick(due_s) if has_due_time else None)
+            elif _needs_other_database(operation):
                 self._reject(operation, DATABASE)
-            elif unit := self._builder.build(operation):
-                self._submit(unit, _round_up_to_tick(due_s) if self.speed < math.inf else None)
             else:
                 self.stats.skipped += operation.request_count
+
+    def _prepare_operations(self) -> Iterator[_PreparedOperation]:
+        """Yield each operation of the log with its requests, from memory if an earlier pass has kept them."""
+        if self._kept:
+            yield from self._kept
+            return
+        kept: list[_PreparedOperation] | None = None if self.is_paced else []
+        for operation in self._read_operations():
+            prepared = operation, None if _needs_other_database(operation) else self._builder.build(operation)
+            if kept is not None and len(kept) < _MAX_KEPT_UNITS:
+                kept.append(prepared)
+            else:
+                kept = None
+            yield prepared
+        self._kept = kept or []
 
     def _read_operations(self) -> Iterator[LoggedOperation]:
         """Yield the operations of the log."""
@@ -225,7 +269,8 @@ class LogReplay(RetryingClient[ReplayUnit]):
         """Yield to the event loop, and then wait until at most `limit` groups of requests are unfinished."""
         await asyncio.sleep(0)
         while self._pending > limit:
-            await asyncio.sleep(_TICK_S / 5)
+            self._has_finished_unit.clear()
+            await self._has_finished_unit.wait()
 
     # Sending ----------------------------------------------------------------------------------------------------------
 
@@ -286,10 +331,16 @@ class LogReplay(RetryingClient[ReplayUnit]):
         `node` has served them without an error, and `reply` is its first reply.
         """
         self._pending -= 1
+        self._has_finished_unit.set()
         if unit.count:
             self._latencies.append((time.monotonic() - unit.began_s) * 1000)
             if self.on_finished is not None:
                 self.on_finished(unit, node, reply)
+
+
+def _needs_other_database(operation: LoggedOperation) -> bool:
+    """Return whether `operation` uses a database that no client of a cluster could have selected."""
+    return any(map(uses_other_database, operation.flatten()))
 
 
 def _round_up_to_tick(time_s: float) -> float:

@@ -70,10 +70,9 @@ class Report:
         """Return one dict per run with its parameters, seed and metrics, suitable for `pandas.DataFrame`."""
         return [{**run.parameters, "seed": run.seed, **run.figures} for run in self.runs]
 
-    def _summarize(self, figure: str, runs: Iterable[ScenarioRun]) -> tuple[float, float, float]:
-        """Return the minimum, median and maximum of the metric `figure` over those `runs` that have it."""
-        values = collect_values(figure, runs)
-        return min(values), median(values), max(values)
+    def _summarize(self, figure: str, runs: list[ScenarioRun], unit: int = 1) -> ValueSpread:
+        """Return the minimum, median and maximum of the metric `figure` in `unit`, over those `runs` that have it."""
+        return compute_spread(collect_values(figure, runs), unit)
 
     def _format_spread(self, metric: str, runs: list[ScenarioRun]) -> str:
         """Return the median of `metric` over `runs`, with its range if that shows, or "-" if no run has it.
@@ -83,8 +82,8 @@ class Report:
         values = collect_values(metric, runs)
         if not values:
             return "-"
-        if len(values) > 1 and _are_booleans(values):
-            return f"{sum(values)} of {len(values)}"
+        if _are_booleans(values):
+            return f"{sum(values)} of {len(values)}" if len(values) > 1 else format_value(values[0])
         lowest, middle, highest = map(format_value, self._summarize(metric, runs))
         return middle if lowest == highest else f"{middle} ({lowest} to {highest})"
 
@@ -174,7 +173,7 @@ class Report:
         if _are_booleans(collect_values(metric, self.runs)):
             y_label += ", % of runs"
         summaries = {
-            name: {x_value: compute_spread(collect_values(metric, runs), y_unit) for x_value, runs in row.items()}
+            name: {x_value: self._summarize(metric, runs, y_unit) for x_value, runs in row.items()}
             for name, row in self._group_into_series(metric, x).items()
         }
         if all(isinstance(value, int | float) for value in xs) and len(xs) > 1:

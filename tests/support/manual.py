@@ -41,6 +41,7 @@ RUN_ELSEWHERE = {
         **dict.fromkeys(("image", "volume", "rehearse"), "tests/deploy/containers/test_documented_examples.py"),
     },
     "docs/existing-suite.md": {"install": "tests/hashslot/testing/test_documented_examples.py"},
+    "docs/experiments.md": {"measure": "tests/hashslot/experiments/test_runner.py"},
     "docs/install.md": {"install": "tests/system/packaging/test_readme.py"},
     "docs/kubernetes.md": dict.fromkeys(
         ("install", "check", "restart", "replace-volume", "scale", "add-nodes"), "tests/deploy/kubernetes/test_kubernetes.py"
@@ -53,10 +54,6 @@ RUN_ELSEWHERE = {
     "docs/test-other-languages.md": {"detach": "tests/hashslot/testing/test_documented_examples.py"},
     "docs/testing.md": {"options": "tests/hashslot/testing/test_documented_examples.py"},
     **{page: {"install": "tests/system/packaging/test_readme.py"} for page in TUTORIALS},
-    "docs/tutorials/measure-resharding.md": {
-        "install": "tests/system/packaging/test_readme.py",
-        "measure": "tests/hashslot/experiments/test_runner.py",
-    },
 }
 """For each page, the markers of its shell blocks, and the file that runs each of them as printed."""
 

@@ -99,6 +99,39 @@ def test_login_that_could_not_write_or_remove_the_keys_is_refused(staging, rules
     staging.assert_untouched()
 
 
+@pytest.mark.parametrize(
+    ("denied", "line", "remedy"),
+    [
+        ("rpush", "steady", "writes=0"),
+        ("expire", "steady", "writes=0"),
+        ("lrange", "steady", "writes=0"),
+        ("wait", "steady wait=1", "leave out wait"),
+        ("readonly", "replica-reads", "leave out replica-reads"),
+        ("cluster|failover", "failover fault=planned", "The step failover"),
+        ("cluster|migrateslots", "move.toml", "The step move-slot"),
+        ("migrate", "move.toml method=classic", "The step move-slot"),
+    ],
+)
+def test_missing_permission_is_named_before_the_keys_are_written(staging, tmp_path, monkeypatch, denied, line, remedy):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "move.toml").write_text('[[steps]]\nmove-slot = "0"\nto = "p2"')
+    for node in staging.nodes:
+        node.execute_command("ACL", "SETUSER", "app", "reset", "on", f">{PASSWORD}", "~*", "+@all", f"-{denied}")
+    result = invoke(f"{line} cluster={staging.address} --user app -a {PASSWORD} --yes")
+    assert result.exit_code == 2 and f"'{denied}'" in result.output and remedy in result.output
+    assert "writing keys" not in result.output
+    staging.assert_untouched()
+
+
+def test_login_that_the_manual_lists_can_count_lost_writes(staging):
+    rules = f"~{KEY_PREFIX}* +ping +info +cluster +get +set +del +rpush +expire +lrange"
+    for node in staging.nodes:
+        node.execute_command("ACL", "SETUSER", "app", "reset", "on", f">{PASSWORD}", *rules.split())
+    (row,) = experiment.run("steady", cluster=staging.url.replace("//:", "//app:"), yes=True, lasts=500, **SHORT).rows()
+    assert row["acknowledged"] > 0 and row["lost"] == 0
+    staging.assert_untouched()
+
+
 def test_load_that_could_cause_evictions_is_refused(staging):
     staging.nodes[1].execute_command("CONFIG", "SET", "maxmemory", "100mb")
     try:

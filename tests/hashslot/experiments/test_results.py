@@ -288,3 +288,21 @@ def test_event_after_five_milliseconds_gets_a_note_on_units():
 
 def test_chart_by_phase_has_error_bars_only_where_the_seeds_differ(report):
     assert report.svg("outage-ms-by-phase").count('stroke="#222"') == 2
+
+
+def test_only_the_turns_count_and_their_range_shows_in_the_table_and_the_chart():
+    def measure(shards):
+        records = [request(start_s + tick / 100, count=count * shards) for start_s, count in work for tick in range(99)]
+        turns = [TimeSpan(1, 2), TimeSpan(8, 9)]
+        return summarize(records, parameters={"shards": shards}, turns=turns, cpu=use_cpu(0.1, 0.5))
+
+    work = [(1, 10), (4, 1000), (8, 30)]
+    report = experiment.Report(load_experiment("capacity"), [measure(1), measure(2)])
+    row = report.rows()[0]
+    assert [row[name] for name in ("length_s", "throughput", "throughput_min", "throughput_max")] == [2, 1980, 990, 2970]
+    assert row["node_cpu_percent"] == 50 and {each["start_s"] // 1 for each in report.intervals()} == {1, 8}
+    assert "1980 (990 to 2970)" in str(report) and "3960 (1980 to 5940)" in str(report)
+    chart = report.svg()
+    for run in report.runs:
+        run.figures["throughput_min"] = run.figures["throughput"]
+    assert "slowest to fastest turn" in chart and report.svg() != chart

@@ -11,6 +11,7 @@ from hashslot.experiments.catalog import load_experiment
 from hashslot.experiments.metrics import METRIC_LABELS
 from hashslot.experiments.parameters import DEFAULTS
 from hashslot.experiments.provenance import list_caveats
+from hashslot.experiments.run_plan import group_plans
 from hashslot.experiments.schedule import STEP_OPTIONS
 from hashslot.lab.definitions import CACHE_LOAD
 from hashslot.local.remote_control.server_programs import HASHSLOT, parse_server_version
@@ -36,7 +37,7 @@ lasts = "200ms"
 @pytest.fixture(autouse=True)
 def without_servers(monkeypatch):
     monkeypatch.setattr(sweep, "find_server_program", SERVERS.__getitem__)
-    monkeypatch.setattr(sweep, "perform_run", lambda *_: pytest.fail("A run has begun."))
+    monkeypatch.setattr(sweep, "perform_runs", lambda *_: pytest.fail("A run has begun."))
 
 
 def plan(source, **parameters):
@@ -212,14 +213,14 @@ def test_shown_schedule_is_the_built_in_experiment(tmp_path, name):
     assert "requests per second" in CliRunner().invoke(cli.experiment, [name, "--help"]).output
 
 
-def test_reference_names_every_parameter_step_and_metric():
-    named = set(re.findall(r"`(\w+)", read_page("docs/reference/experiments.md").replace("-", "_")))
+def test_manual_names_every_parameter_step_and_metric():
+    named = set(re.findall(r"`(\w+)", read_page("docs/experiments.md").replace("-", "_")))
     assert {*DEFAULTS, *STEP_OPTIONS, *METRIC_LABELS} <= named
 
 
 def test_guides_table_of_questions_has_valid_commands():
     lines = re.findall(r"\? \| `(.+?)` \|", read_page("docs/experiments.md"))
-    assert len(lines) > 10
+    assert len(lines) == 8
     for line in lines:
         line = re.sub(r" cluster=\S+", "", line)  # It is only a placeholder.
         assert CliRunner().invoke(cli.experiment, [*line.split(), "--show"]).exit_code == 0, line
@@ -246,3 +247,27 @@ def test_function_that_takes_the_seed_is_refused():
 
 def test_max_rate_has_one_spelling_by_which_the_report_knows_it():
     assert plan("steady", rate="MAX")[0].parameters["rate"] == "max"
+
+
+def test_clusters_take_turns_by_default_only_in_capacity_and_as_far_as_they_fit():
+    def count(plans, memory_bytes=0):
+        return list(map(len, group_plans(plans, memory_bytes)))
+
+    assert count(plan("capacity", skew=[0, 1.2])) == [8]
+    assert count(plan("capacity"), memory_bytes=800_000_000) == [3, 1]
+    assert count(plan("capacity", shards=[40, 50, 60])) == [2, 1]
+    assert count(plan("capacity", shards=1, turns=[0, 2, 3])) == [1, 1, 1]
+    assert count(plan("steady", shards=[1, 2])) == [1, 1]
+    assert plan("capacity", lasts=300)[0].turns_s == [0.1] * 3
+    with pytest.raises(experiment.ScenarioError, match="Leave out turns"):
+        plan("failover", turns=2)
+
+
+def test_log_is_a_full_load_with_the_max_rate_unless_it_has_a_speed(tmp_path):
+    path = tmp_path / "shop.log"
+    path.write_text('1700000000.000000 [0 127.0.0.1:5] "GET" "a"\n')
+    for each in (plan("capacity", log=path)[0], plan("replica-reads", log=path, rate="max")[0]):
+        assert not any(load.is_paced for load in each.loads)
+    assert plan("capacity", log=path, speed=1)[0].is_paced and plan("steady", log=path)[0].is_paced
+    with pytest.raises(experiment.ScenarioError, match="either speed or rate=max"):
+        plan("steady", log=path, rate="max", speed=2)

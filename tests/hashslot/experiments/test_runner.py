@@ -8,6 +8,7 @@ import shlex
 import signal
 import subprocess
 import sys
+from itertools import pairwise
 
 import psutil
 import pytest
@@ -15,7 +16,10 @@ import redis
 
 from hashslot import experiment
 from hashslot.cluster.slots import key_slot
+from hashslot.experiments.catalog import load_experiment
 from hashslot.experiments.phases import MIN_OUTAGE_S
+from hashslot.experiments.runner import perform_runs
+from hashslot.experiments.sweep import plan_sweep
 from hashslot.lab.recording import read_frames
 from hashslot.lab.sampler import KeyNaming
 from tests.support.manual import shell_blocks
@@ -210,8 +214,8 @@ def test_refusal_by_a_server_ends_the_run_with_its_reason(kind):
         run_once([{"command": "NOTHING"}], **small)
 
 
-def test_tutorials_comparison_runs_as_printed(tmp_path):
-    (block,) = (each for each in shell_blocks("docs/tutorials/measure-resharding.md") if each.marker == "measure")
+def test_guides_comparison_runs_as_printed(tmp_path):
+    (block,) = (each for each in shell_blocks("docs/experiments.md") if each.marker == "measure")
     subprocess.run([sys.executable, "-m", *block.text.split()], cwd=tmp_path, check=True)
     rows = csv.DictReader((tmp_path / "runs.csv").read_text().splitlines())
     assert [(row["method"], row["slots_moved"], row["lost"]) for row in rows] == [
@@ -305,3 +309,17 @@ def test_ctrl_c_held_down_from_the_launchers_start_prints_one_line(kind):
 def test_note_says_that_wait_keeps_failing_once_the_only_replica_is_promoted():
     row = run_once("failover", wait=1, node_timeout=1000, before=200, after=2000)
     assert "still failing" in row["notes"]
+
+
+@pytest.mark.parametrize("uses_log", [False, True])
+def test_clusters_take_turns_and_only_one_has_load_at_a_time(tmp_path, uses_log):
+    path = tmp_path / "shop.log"
+    path.write_text("".join(f'{1700000000 + 60 * n:.6f} [0 127.0.0.1:5] "INCR" "k{n}"\n' for n in range(20)))
+    given = {"shards": [1, 2], "turns": 3, "lasts": 900, "writes": 20, "request_timeout": "20s"}
+    plans = plan_sweep(load_experiment("capacity"), given | ({"log": path} if uses_log else {}))
+    first, second = asyncio.run(perform_runs(plans, 1, [None, None], print))
+    rotation = [turn for pair in zip(first.turns, second.turns, strict=True) for turn in pair]
+    assert len(rotation) == 6 and all(one.end_s < other.start_s for one, other in pairwise(rotation))
+    for own, other in ((first, second), (second, first)):
+        assert not any(record.ended_s in turn for record in own.log.records for turn in other.turns)
+        assert len(own.log.records) > 20 and own.appends and own.lost == []
