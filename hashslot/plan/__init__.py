@@ -1,4 +1,4 @@
-"""Plan a cluster for an application's own workload. docs/reference/plan.md describes the sources and the report.
+"""Plan a cluster for an application's own workload. docs/plan.md describes the sources and the report.
 
 Example:
     from hashslot import plan

@@ -6,7 +6,7 @@ Each function yields lists of rules, the most natural first. Patterns are those 
 from __future__ import annotations
 
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import lru_cache
 from os.path import commonprefix
@@ -47,6 +47,23 @@ def tag_shared_id(key_sets: Sequence[KeySet], find_pattern: Callable[[bytes], st
         short = [re.sub(r"(\w.*\}[^*]).+", r"\1*", rule) for rule in exact]
         yield [rule for rule in short if f"{rule}*" not in short]
         yield exact
+
+
+def select_related_keys(key_sets: Sequence[KeySet], find_pattern: Callable[[bytes], str]) -> list[KeySet]:
+    """Return the largest part of each of `key_sets` that shares an ID, such as a user's keys without the stock's.
+
+    Different IDs can be equal by chance. So the result is empty unless most of the parts have the same patterns.
+    """
+    parts = defaultdict[frozenset[str], list[KeySet]](list)
+    for keys in key_sets:
+        by_id = defaultdict[bytes, list[bytes]](list)
+        for key in dict.fromkeys(keys):
+            for value in dict.fromkeys(filter(None, _extract_ids(remove_braces(key), find_pattern(key)))):
+                by_id[value].append(key)
+        if len(part := max(by_id.values(), key=len, default=[])) > 1:
+            parts[frozenset(map(find_pattern, part))].append(tuple(part))
+    usual = max(parts.values(), key=len, default=[])
+    return usual if 2 * len(usual) > len(key_sets) else []
 
 
 def _put_braces(pattern: str, index: int) -> str:

@@ -47,6 +47,7 @@ def hide_key_names(report: PlanReport) -> None:
         proposal.tags = list(map(hide, proposal.tags))
         for group in proposal.remaining:
             group.patterns = list(map(hide, group.patterns))
+            group.separate = list(map(hide, group.separate))
     for matches in (*report.tag_matches, *(each for proposal in report.proposals for each in proposal.matches)):
         matches.tag, matches.before, matches.after = map(hide, (matches.tag, matches.before, matches.after))
     for spot in (*report.hot_keys, *report.hot_tags, *report.large_keys):

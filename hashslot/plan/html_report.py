@@ -134,11 +134,12 @@ def _format_fixes(report: PlanReport) -> Iterator[str]:
         yield "<p>Keys with the same hash tag, the part in braces, share a slot. The figures show what that costs: the"
         yield "busiest shard as a multiple of the mean. To try a proposal, run the command again with its options.</p>"
         rows = [["As it is", *(f"{layout.busiest_to_mean:.2f}" for layout in report.layouts)]]
-        for number, proposal in enumerate(report.proposals, 1):
+        proposals = wording.rank_proposals(report.proposals)
+        for number, proposal in enumerate(proposals, 1):
             balance = (f"{each:.2f}" for each in proposal.busiest_to_mean)
             rows.append([f"Proposal {number} {wording.describe_fixes(report, proposal)}", *balance])
         yield _format_table(["hash tags", *(f"{each.shards}&nbsp;shards" for each in report.layouts)], rows, 0)
-        for number, proposal in enumerate(report.proposals, 1):
+        for number, proposal in enumerate(proposals, 1):
             yield f"<h3>Proposal {number}</h3>"
             yield from _format_proposal(report, proposal)
     if remedies := wording.list_remedies(report):
@@ -154,7 +155,7 @@ def _format_proposal(report: PlanReport, proposal: TagProposal) -> Iterator[str]
     rows = []
     for group in proposal.remaining[:_MAX_PROBLEMS]:
         what = f"<b>{escape(group.command)}</b> {' '.join(map(_code, group.patterns))}"
-        rows.append([f"{group.count:,}", f'{what}<br><span class="dim">{escape(group.remedy)}</span>'])
+        rows.append([f"{group.count:,}", f'{what}<br><span class="dim">{escape(wording.describe_remedy(group))}</span>'])
     if rows:
         groups = format_count(len(proposal.remaining), "group")
         yield f"<details{' open' if len(rows) <= _OPEN_PROBLEMS else ''}><summary>It leaves {groups}</summary>"
@@ -172,7 +173,7 @@ def _format_layouts(report: PlanReport) -> Iterator[str]:
     layouts, metric = report.layouts, report.metric
     label = f"% of all {wording.METRIC_NAMES[metric]}"
     yield "<h2>How many shards?</h2>"
-    yield from (f"<p>{escape(wording.describe_limit(limit))}</p>" for limit in report.limits)
+    yield from (f"<p>{escape(sentence)}</p>" for sentence in wording.describe_limits(report))
     yield from (f'<p class="dim">{escape(caveat)}</p>' for caveat in wording.list_layout_caveats(report))
     bars = {
         "even slot ranges": [max(_list_shares(layout.per_shard, metric)) for layout in layouts],

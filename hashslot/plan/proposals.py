@@ -8,13 +8,14 @@ of these that works for all its operations, and separates no other keys:
     +{cart}order:*  an added prefix, which does the same for keys that have nothing in common
 
 That proposal fixes all that a renaming can fix. The alternatives spread the load better, and leave some operations.
+If only some keys of an operation share an ID, one alternative tags those, and names the keys to take out of it.
 """
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cache, lru_cache
 from itertools import chain, islice
 
@@ -33,11 +34,15 @@ _SAMPLES_OF_OTHER_FAMILIES = 3
 
 @dataclass(slots=True)
 class CheckedRules:
-    """Tag `rules`, the number of operations that they fix, and the number that remains of each group."""
+    """Tag `rules`, the number of operations that they fix, and the number that remains of each group.
+
+    `separate` has the key patterns without which a remaining group would work, if the rules unite its other keys.
+    """
 
     rules: list[str]
     fixes: int
     remaining: list[tuple[OperationGroup, int]]
+    separate: dict[OperationGroup, list[str]] = field(default_factory=dict)
 
 
 @dataclass(slots=True)
@@ -84,13 +89,15 @@ class TagSearch:
         found = [self._tag_families(self._fixable)]
         if any("{*}" not in rule for rule in found[0] if rule not in self._given.rules):
             atomic = [group for group in self._fixable if group.command not in SPLIT_BY_CLIENTS]
-            found += [self._tag_ids(), *([self._tag_families(atomic)] if atomic != self._fixable else [])]
+            found.append(self._tag_related_keys(self._tag_ids(), atomic))
+            if atomic != self._fixable:
+                found.append(self._tag_families(atomic))
         by_fixes: dict[int, CheckedRules] = {}
         for rules in found:
             if rules != self._given.rules and self._fixes_all(rules, self._working):
                 checked = self._check(rules)
                 by_fixes.setdefault(checked.fixes, checked)
-        return [by_fixes[fixes] for fixes in sorted(by_fixes, reverse=True) if fixes]
+        return [by_fixes[fixes] for fixes in sorted(by_fixes, reverse=True) if fixes or by_fixes[fixes].separate]
 
     def prefix_all_keys(self) -> CheckedRules:
         """Return the proposal that prefixes every key with the same hash tag. It need not be tested against the samples."""
@@ -101,7 +108,20 @@ class TagSearch:
         """Try the hash tag `rules` on the sampled failing operations. Return how many they fix, and which still fail."""
         remaining = [(group, count) for group in self._failing if (count := self._count_remaining(rules, group))]
         fixes = sum(group.count for group in self._failing) - sum(count for _, count in remaining)
-        return CheckedRules(rules, fixes, sorted(remaining, key=lambda entry: -entry[1]))
+        separate = {group: patterns for group, _ in remaining if (patterns := self._find_separate_patterns(rules, group))}
+        return CheckedRules(rules, fixes, sorted(remaining, key=lambda entry: -entry[1]), separate)
+
+    def _find_separate_patterns(self, rules: list[str], group: OperationGroup) -> list[str]:
+        """Return the key patterns without which the operations of `group` would work under `rules`, or none if unclear."""
+        if not group.declares_keys or group.command in SPLIT_BY_CLIENTS:
+            return []
+        key_sets = self._list_key_sets([group], MIN_SAMPLES)
+        related = candidates.select_related_keys(key_sets, self._find_pattern)
+        kept = set(map(self._find_pattern, chain.from_iterable(related)))
+        remainders = (tuple(key for key in keys if self._find_pattern(key) in kept) for keys in key_sets)
+        if not related or not all(map(self._compile(*rules), remainders)):
+            return []
+        return sorted(set(map(self._find_pattern, chain.from_iterable(key_sets))) - kept)
 
     def _count_remaining(self, rules: list[str], group: OperationGroup, limit: int | None = None) -> int:
         """Estimate how many operations of `group` would still fail after the hash tag `rules` have renamed their keys.
@@ -199,6 +219,21 @@ class TagSearch:
                 count = sum(self._count_remaining(candidate, each, MIN_SAMPLES) for each in scored)
                 if count < remaining and self._fixes_all(candidate, self._working, MIN_SAMPLES):
                     rules, remaining = candidate, count
+                    break
+        return rules
+
+    def _tag_related_keys(self, rules: list[str], groups: Sequence[OperationGroup]) -> list[str]:
+        """Return `rules` plus rules for an ID that only some keys of the operations in `groups` share."""
+        for group in groups[:_MAX_TRIED_GROUPS]:
+            related = candidates.select_related_keys(self._list_key_sets([group], MIN_SAMPLES), self._find_pattern)
+            if all(map(self._compile(*rules), related)):
+                continue
+            scored = self._fixable[:_MAX_SCORED_GROUPS]
+            settled = [*self._working, *(each for each in scored if self._fixes_all(rules, [each], MIN_SAMPLES))]
+            for added in self._list_id_candidates(related):
+                candidate = list(dict.fromkeys([*rules, *added]))
+                if self._fixes_all(candidate, settled, MIN_SAMPLES) and self._find_separate_patterns(candidate, group):
+                    rules = candidate
                     break
         return rules
 

@@ -62,13 +62,17 @@ class TagMatches:
 
 @dataclass(slots=True)
 class RemainingGroup:
-    """The `count` operations of a `ClusterProblem` that a proposal does not fix, and what to do about them."""
+    """The `count` operations of a `ClusterProblem` that a proposal does not fix, and what to do about them.
+
+    If `separate` has key patterns, the operations would work with the proposal once they no longer use those keys.
+    """
 
     kind: str
     count: int
     command: str
     patterns: list[str]
     remedy: str
+    separate: list[str]
 
 
 @dataclass(slots=True)

@@ -23,6 +23,9 @@ _NEARLY_ALL = 0.9
 """If several tags put this share of the load into one slot, one prefix for all keys is simpler and hardly worse."""
 _MOST = 0.5
 """Above this share, at most two shards are useful, so that prefix is the first alternative."""
+_SPLIT_REMEDY = (
+    "Its other keys then share a slot. The parts are no longer atomic together, so plan for a failure between them."
+)
 
 
 class TagEffects:
@@ -72,10 +75,7 @@ class TagEffects:
         costs, matches = self.place_keys(checked.rules)
         matches = [each for each in matches if each.keys or each.is_estimate]  # A longer rule may take all keys of another.
         remaining = [
-            RemainingGroup(
-                group.kind, count, group.command, group.format_patterns(), choose_remedy(group.command, group.declares_keys)
-            )
-            for group, count in checked.remaining
+            _describe_remaining(group, count, checked.separate.get(group, [])) for group, count in checked.remaining
         ]
         return TagProposal(
             tags=[each.tag for each in matches],
@@ -117,3 +117,10 @@ class TagEffects:
                 is_estimate = self._representatives is not table.usage
                 matches.append(TagMatches(rule, max(1, round(counts[rule])), before, after, is_estimate))
         return costs, matches
+
+
+def _describe_remaining(group: OperationGroup, count: int, separate: Sequence[str]) -> RemainingGroup:
+    """Return the report's entry for `count` operations of `group`, which would work without the patterns `separate`."""
+    remedy = _SPLIT_REMEDY if separate else choose_remedy(group.command, group.declares_keys)
+    patterns = [format_key(each.encode("utf-8", "surrogateescape"), MAX_REPORTED_BYTES) for each in separate]
+    return RemainingGroup(group.kind, count, group.command, group.format_patterns(), remedy, patterns)

@@ -12,7 +12,7 @@ from hashslot.plan import wording
 from hashslot.plan.problems import KINDS
 from hashslot.plan.report import ClusterProblem, HotSpot, PlanReport, RemainingGroup, TagMatches, TagProposal
 
-_MAX_PROBLEMS = 3
+_MAX_PROBLEMS = 6
 _MAX_HOT_SPOTS = 3
 _MAX_WIDTH = 110
 
@@ -94,6 +94,7 @@ def format_proposals(
 ) -> Iterator[str]:
     """Yield the report lines for each of `proposals`: its hash tags, what they fix, and their effect on the balance."""
     before = [layout.busiest_to_mean for layout in report.layouts]
+    proposals = wording.rank_proposals(proposals)
     for index, proposal in enumerate(proposals):
         balance = wording.describe_balance(report, proposal.busiest_to_mean, before)
         yield f"  {'or ' if index else ''}{format_tags(proposal.tags)}"
@@ -118,14 +119,16 @@ def _format_matches(all_matches: Sequence[TagMatches], indent: str) -> Iterator[
 
 def _format_remaining(remaining: Sequence[RemainingGroup]) -> Iterator[str]:
     """Yield report lines for the largest groups of operations that proposed hash tags do not fix, with their remedies."""
-    for remedy in dict.fromkeys(group.remedy for group in remaining):
-        groups = [group for group in remaining if group.remedy == remedy]
+    for remedy in dict.fromkeys(map(wording.describe_remedy, remaining)):
+        groups = [group for group in remaining if wording.describe_remedy(group) == remedy]
         for group in groups[:_MAX_PROBLEMS]:
             yield _shorten(f"    leaves {group.count:,}  {group.command} {' '.join(group.patterns)}")
         if others := groups[_MAX_PROBLEMS:]:
             count = sum(group.count for group in others)
             yield f"    leaves {count:,}  in {format_count(len(others), 'more group')}"
-        yield f"      {remedy}"
+        yield from textwrap.wrap(
+            remedy, _MAX_WIDTH, initial_indent=" " * 6, subsequent_indent=" " * 6, break_on_hyphens=False
+        )
 
 
 def _format_layouts(report: PlanReport) -> Iterator[str]:
@@ -162,7 +165,7 @@ def format_limits(report: PlanReport) -> Iterator[str]:
     yield from _format_spots(f"Hottest keys{about}", report.hot_keys, describe_share)
     yield from _format_spots(f"Busiest tags{about}", report.hot_tags, describe_share)
     yield from _format_spots("Largest keys", report.large_keys, lambda spot: format_bytes(spot.memory))
-    yield from (f"  {wording.describe_limit(limit)}" for limit in report.limits)
+    yield from (f"  {sentence}" for sentence in wording.describe_limits(report))
 
 
 def _format_spots(title: str, spots: Sequence[HotSpot], describe: Callable[[HotSpot], str]) -> Iterator[str]:

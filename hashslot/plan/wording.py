@@ -11,13 +11,14 @@ from hashslot.formats.quantities import format_bytes, format_count
 from hashslot.plan.candidates import PREFIX_ALL_KEYS
 from hashslot.plan.problems import CROSS_SLOT, KINDS, SLOT_KINDS, SPLIT_BY_CLIENTS, TARGET_KINDS, UNAVAILABLE
 from hashslot.plan.records import EMPTY_KEY
-from hashslot.plan.report import ClusterProblem, PlanReport, ShardLimit, ShardLoad, TagMatches, TagProposal
+from hashslot.plan.report import ClusterProblem, PlanReport, RemainingGroup, ShardLimit, ShardLoad, TagMatches, TagProposal
 from hashslot.plan.sources import AOF
 
 METRIC_NAMES = {"requests": "requests", "bytes": "request bytes", "keys": "keys", "memory": "memory"}
 _SHARE_A_TAG = "Build the keys of each {commands} from one hash tag, or split the request by slot."
 _FAR_LIMIT_SHARDS = 100
 _NOTABLE_SLOT_SHARE = 0.1
+_CROWDED_SLOT_SHARE = 0.25
 
 
 def format_metric(metric: str, value: int) -> str:
@@ -124,6 +125,19 @@ def describe_fixes(report: PlanReport, proposal: TagProposal) -> str:
     return f"should fix {share}, judging by a sample" if proposal.is_estimate else f"fixes {share}"
 
 
+def rank_proposals(proposals: Iterable[TagProposal]) -> list[TagProposal]:
+    """Return `proposals` in the order of showing. One that splits operations precedes those that crowd a slot."""
+    listed = list(proposals)
+    if listed and listed[0].busiest_slot_share > _CROWDED_SLOT_SHARE:
+        listed.sort(key=lambda proposal: not any(group.separate for group in proposal.remaining))
+    return listed
+
+
+def describe_remedy(group: RemainingGroup) -> str:
+    """Return what to do about the operations of `group`, which a proposal does not fix."""
+    return f"Take {' '.join(group.separate)} out of the {group.command}. {group.remedy}" if group.separate else group.remedy
+
+
 def describe_matches(matches: TagMatches) -> str:
     """Format the number of keys that a hash tag rule matches, such as "about 20 keys", or a warning if it matches none."""
     if matches.keys:
@@ -216,7 +230,19 @@ def describe_moved(report: PlanReport, moved: ShardLoad) -> str:
     return format_count(moved.keys, "key") + (f", {format_bytes(moved.memory)}" if report.memory else "")
 
 
-def describe_limit(limit: ShardLimit) -> str:
+def describe_limits(report: PlanReport) -> list[str]:
+    """Return a sentence for each limit of `report`, and an explanation if the layouts seem to contradict one."""
+    sentences = list(map(_describe_limit, report.limits))
+    if report.metric == "requests" and report.hot_keys and _count_slot_problems(report):
+        busiest = min(max(shard.requests for shard in layout.per_shard) for layout in report.layouts)
+        if report.hot_keys[0].requests > busiest:
+            sentences.insert(
+                1, "Unlike the table, this counts every request that uses the key. Splitting those lifts the limit."
+            )
+    return sentences
+
+
+def _describe_limit(limit: ShardLimit) -> str:
     """Return a sentence that says how many shards are useful at most, because the busiest slot cannot be split."""
     metric = METRIC_NAMES[limit.metric]
     cause = f"the slot of {limit.cause}" if limit.cause else f"slot {limit.slot}"

@@ -119,3 +119,20 @@ def test_given_tags_get_an_example_or_a_warning(tmp_path: Path) -> None:
     assert [(each.keys, each.after) for each in report.tag_matches] == [(2, "user:{7}:a"), (0, ""), (0, "")]
     for output in (report.text(), report.html()):
         assert output.count("Warning: this tag matches no key") == 2 and "+{q}*" in output
+
+
+def test_report_leads_with_the_id_to_tag_and_the_keys_to_take_out_of_a_transaction(tmp_path: Path) -> None:
+    random = Random(1)
+    requests = []
+    for order in range(200):
+        user, product = random.randrange(50), random.randrange(20)
+        requests += transaction(f"cart:{user}", f"user:{user}:orders", f"stock:{product}", f"order:{order}", "jobs")
+    log = write_log(tmp_path, *requests, *OTHER_LOAD)
+    report = plan.run(log, shards=8)
+    (split,) = (each for each in report.proposals if each.remaining)
+    assert (split.tags, split.remaining[0].separate) == (["cart:{*}", "user:{*}:*"], ["jobs", "order:*", "stock:*"])
+    assert "What would fix it?\n  --tag 'cart:{*}' --tag 'user:{*}:*'\n" in report.text()
+    for text in (report.text(), report.html()):
+        assert "Take jobs order:* stock:* out of the MULTI" in text and "Unlike the table, this counts" in text
+    hidden = plan.run(log, shards=8, hide_keys=True).text()
+    assert "out of the MULTI" in hidden and "stock" not in hidden
