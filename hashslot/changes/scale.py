@@ -189,7 +189,11 @@ def _describe(plan: ScalePlan, addresses: Sequence[Address]) -> Iterator[str]:
     if plan.promoted is not None:
         yield f"{plan.promoted.name} becomes a primary, because clients start with its address."
     for shard in plan.removed_shards:
-        yield f"A shard gives up its slots and stops: {', '.join(node.name for node in shard)}."
+        names = ", ".join(node.name for node in shard)
+        if shard[0].entry.slots:
+            yield f"A shard gives up its slots and stops: {names}."
+        else:  # An interrupted command has left it.
+            yield f"Spare nodes, which have no slots, stop: {names}."
     for node in plan.removed_replicas:
         yield f"{node.name} leaves its shard and stops."
 

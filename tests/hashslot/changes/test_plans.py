@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from hashslot.changes.logins import choose_kept_users
 from hashslot.changes.restart_plan import choose_successor, describe_restarts, explain_missing_contact, order_restarts
+from hashslot.changes.scale import _describe
 from hashslot.changes.scale_plan import plan_even_slots, plan_scale
 from hashslot.changes.setting_changes import SettingChange, explain_refusal, list_changes
 from hashslot.changes.stored_options import merge_options
@@ -51,6 +52,16 @@ def test_plan_reaches_the_size_and_keeps_the_first_address(ports, size, shard_co
     assert replaced == ([plan.promoted.entry.primary] if plan.promoted else [])
     moved = {slot for move in plan_even_slots(observed, plan.removed_shards) for slot in move.slots}
     assert all(moved.issuperset(observed.slots[shard[0].id]) for shard in plan.removed_shards)
+
+
+def test_plan_does_not_call_an_empty_leftover_a_shard_that_gives_up_slots():
+    observed = observe([[0], [1], [2]])
+    leftover = observed.members["2"]
+    observed = ObservedCluster(observed.members | {"2": replace(leftover, entry=replace(leftover.entry, slots=()))})
+    assert list(_describe(plan_scale(observed, 1, 0, HostPort("h", 0)), [])) == [
+        "A shard gives up its slots and stops: h:1.",
+        "Spare nodes, which have no slots, stop: h:2.",
+    ]
 
 
 def test_shards_stay_spread_over_the_zones():
