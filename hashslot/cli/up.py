@@ -98,7 +98,7 @@ def _run_cluster(requested: LaunchOptions, control_port: int | None, as_json: bo
     """
     pin_installation()
     from hashslot.local.launching.launcher import Launcher
-    from hashslot.local.launching.startup import judge_started_cluster
+    from hashslot.local.launching.startup import describe_origin, judge_started_cluster
     from hashslot.node.net.supervision import notify_systemd
 
     launcher = Launcher(requested)
@@ -128,6 +128,8 @@ def _run_cluster(requested: LaunchOptions, control_port: int | None, as_json: bo
         record.enter_context(record_running(cluster_record, survives_exec=True))
         write_own_record(setup.directory, cluster_record)
         launcher.finish_start()
+        if setup.is_persistent:
+            echo(describe_origin(setup, statuses))
         print_nodes_table(setup.children, statuses)
         print_connect_hints(setup, statuses, control, health, reason)
         # The container image sets this variable for tools that watch its log.

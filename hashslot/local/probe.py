@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
@@ -54,6 +55,15 @@ class StatusProbe:
             self.close()
             return {}
         return parse_info_fields(info) if isinstance(info, bytes) else {}
+
+    def fetch_key_count(self) -> int | None:
+        """Return the number of keys in all databases of the node, or None if it does not reveal them."""
+        try:
+            (info,) = self._ensure_connected().execute_all([["INFO", "keyspace"]])
+        except OSError:
+            self.close()
+            return None
+        return sum(map(int, re.findall(rb":keys=(\d+)", info))) if isinstance(info, bytes) else None
 
     def fetch_sync_target(self) -> int | None:
         """Return the node's `target-sync-replicas`, 0 if it is not `sync-eligible`, or None if the query fails."""

@@ -7,12 +7,14 @@ cluster does not need is imported where it is used.
 from __future__ import annotations
 
 import os
+import re
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
 
 from hashslot.cluster.startup.saved_state import SavedState
+from hashslot.formats.quantities import format_count
 from hashslot.gossip.ids import NodeId
 from hashslot.health.node_status import StatusFields, explain_waiting_shard, find_stranded_shards
 from hashslot.local.errors import LaunchError, StartInterrupted
@@ -29,6 +31,8 @@ _EXTRA_NODE_TIMEOUTS = 3
 """Node timeouts added to the startup timeout. A node flagged FAIL is cleared only after two node timeouts."""
 _REPORT_WAIT_AFTER_S = 2.0
 """Shorter waits are not reported to the user."""
+_PROGRESS_PERIOD_S = 10.0
+_PERCENTAGE = re.compile(r"[\d.]+ %")
 _SURVEY_PERIOD_S = 1.0
 """How often all nodes are asked whether their shard waits, once the start has become slow."""
 _POLL_INTERVAL_S = 0.01
@@ -58,6 +62,7 @@ class ClusterStartup:
         self.has_timed_out = False
         self._waiting_since = time.monotonic()
         self._last_reported = ""
+        self._reported_at = 0.0
 
     def complete(self) -> dict[str, StatusFields]:
         """Adopt the nodes that were left running, replace the lost ones, and wait until all are ready.
@@ -94,8 +99,11 @@ class ClusterStartup:
             raise LaunchError(
                 f"The cluster is not usable after {waited_s:.0f} s: {blocker}. See {setup.directory}/*/node.log"
             )
-        if blocker != self._last_reported and waited_s >= _REPORT_WAIT_AFTER_S:
+        if waited_s >= _REPORT_WAIT_AFTER_S and is_worth_reporting(
+            blocker, self._last_reported, time.monotonic() - self._reported_at
+        ):
             self._last_reported = blocker
+            self._reported_at = time.monotonic()
             self._report(f"Waiting: {blocker}.")
         time.sleep(duration_s)
 
@@ -230,6 +238,28 @@ class ClusterStartup:
         for best in stranded.values():
             self._report(f"{best} serves its shard with the data that it has, which may lack acknowledged writes.")
             readiness.take_over(best)
+
+
+def is_worth_reporting(blocker: str, reported: str, age_s: float) -> bool:
+    """Return whether to report `blocker`, `age_s` after the one `reported`. A new percentage alone is reported seldom."""
+    if _PERCENTAGE.sub("", blocker) != _PERCENTAGE.sub("", reported):
+        return True
+    return blocker != reported and age_s >= _PROGRESS_PERIOD_S
+
+
+def describe_origin(setup: ClusterSetup, statuses: dict[str, StatusFields]) -> str:
+    """Return whether the start has created the cluster or resumed it, with its keys. `statuses` has its ready nodes."""
+    if setup.is_new:
+        return f"Created a new, empty cluster in {setup.directory}."
+    total = 0
+    for child in setup.children:
+        if statuses[child.name]["role"] == "master":
+            with closing(setup.open_probe(child.address)) as probe:
+                if (count := probe.fetch_key_count()) is None:
+                    return f"Resumed the cluster in {setup.directory}."
+            total += count
+    place = " on its local primaries" if setup.external_members else ""
+    return f"Resumed the cluster in {setup.directory}, with {format_count(total, 'key')}{place}."
 
 
 def wait_for_node_id(setup: ClusterSetup, child: ChildNode) -> str:
