@@ -47,11 +47,14 @@ def cluster() -> None:
     An ADDRESS is HOST:PORT, or a redis:// or rediss:// URL. CLUSTER is the address of any node, which may be hashslot,
     Redis or Valkey. NODE is an address, a node ID, a unique prefix of one, or a human-readable node name.
 
+    For a cluster that `hashslot up` runs, the commands find the password and the TLS options. You can also leave out its
+    address, unless the next argument is an address or a number.
+
     Commands that change the cluster print their plan and ask for confirmation: --yes skips the question, and --dry-run
     only prints the plan. If Ctrl-C stops a move of slots, the command says how to finish it.
 
     \b
-      hashslot cluster check 127.0.0.1:7000
+      hashslot cluster check
       hashslot cluster add-node 127.0.0.1:7006 127.0.0.1:7000
       hashslot cluster rebalance 127.0.0.1:7000 --use-empty-primaries
 
@@ -657,7 +660,7 @@ def failover(connect_options: ConnectOptions, entry: HostPort, node: str, yes: b
 def call(connect_options: ConnectOptions, entry: HostPort, only: str | None, words: tuple[str, ...]) -> None:
     """Run a command on all nodes.
 
-    Put options before CLUSTER. Exits with status 1 if a node returns an error or does not answer.
+    Put options before COMMAND. Exits with status 1 if a node returns an error or does not answer.
 
     \b
       hashslot cluster call 127.0.0.1:7000 CONFIG GET maxmemory
@@ -666,7 +669,7 @@ def call(connect_options: ConnectOptions, entry: HostPort, only: str | None, wor
     from hashslot.admin.call import call_all_nodes
 
     if words[0].startswith("-") or (len(words) > 2 and words[-2] == "--only" and words[-1] in ("primaries", "replicas")):
-        raise click.UsageError("options of `call` go before CLUSTER; everything after it is the command")
+        raise click.UsageError("options of `call` go before COMMAND; everything after it is sent to the nodes")
     if not call_all_nodes(entry, connect_options, words, only):
         sys.exit(1)
 

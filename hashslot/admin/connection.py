@@ -221,7 +221,7 @@ class AdminConnection:
 
     def _connect(self) -> None:
         """Open a connection, log in, select the current database, and note the server's run ID if it reveals that."""
-        options = self._connect_options
+        options = self._connect_options.for_address(self.host)
         self._connection = open_connection(self.host, options)
         self._connection.log_in(options.credentials)
         self._connection.take_admin_name()

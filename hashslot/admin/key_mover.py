@@ -144,7 +144,7 @@ class KeyMover:
     ) -> list[CommandArg]:
         """Return the MIGRATE by which `source` moves `keys` to `database` of `target`, with any REPLACE and credentials."""
         member = self._cluster.observed.members[target]
-        connect_options = self._cluster.connect_options
+        connect_options = self._cluster.connect_options.for_address(member.host)
         timeout_ms = int(self._options.timeout_s * 1000)
         host = member.own_address.name or member.host.name
         command: list[CommandArg] = ["MIGRATE", host, self._find_port(source, target), "", database, timeout_ms]

@@ -140,12 +140,14 @@ def _list_node_urls(value: object) -> list[ServerAddress]:
 def _pop_connection_options(params: dict[str, Any], addresses: list[ServerAddress]) -> ConnectOptions:
     """Remove the connection options from click's `params`, and return them combined with those of `addresses`.
 
-    Prompts for the password with --askpass.
+    Prompts for the password with --askpass. The parameter `stored_options` has those of a local cluster, as defaults.
 
     Raises: click.UsageError if a TLS option is given without TLS, or the addresses have different logins.
     """
+    from dataclasses import replace
+
     from hashslot.admin.connection import apply_url_options
-    from hashslot.client.options import ConnectOptions
+    from hashslot.client.options import ConnectOptions, TlsOptions
 
     if len({(address.user, address.password) for address in addresses} - {("", "")}) > 1:
         raise click.UsageError("The URLs have different logins, but all nodes must accept the same one. Give it once.")
@@ -157,6 +159,9 @@ def _pop_connection_options(params: dict[str, Any], addresses: list[ServerAddres
     options = ConnectOptions(params.pop("user"), password or "", params.pop("timeout"), tls_options)
     for address in addresses:
         options = apply_url_options(address, options)
+    if stored := params.pop("stored_options", None):
+        is_tls_chosen = options.tls is not None and (options.tls != TlsOptions() or stored.tls is None)
+        options = replace(options, tls=options.tls if is_tls_chosen else stored.tls, stored_login=stored.stored_login)
     if options.tls is not None and (problem := options.tls.explain_unused_file()):
         echo(f"Warning: {problem}", err=True)
     return options

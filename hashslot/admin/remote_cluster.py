@@ -230,6 +230,7 @@ class RemoteCluster:
         if "noaddr" in entry.flags or not host.name or not host.port:
             return ObservedNode(entry, host, error="its address is unknown")
         self.connect_options.add_announced_name(host, entry.hostname)
+        self.connect_options.add_member(self.seed, host)
         previous = self.observed.members.get(entry.id)
         was_silent = previous is not None and previous.host == host and not previous.is_reachable
         if previous is not None and was_silent and is_flagged:

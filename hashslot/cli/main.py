@@ -24,7 +24,7 @@ _PASS_THROUGH_OPTIONS = {"ignore_unknown_options": True, "allow_extra_args": Tru
 _LAZY_COMMANDS = {
     "aof": "hashslot.cli.aof",
     "cli": "hashslot.cli.console.command",
-    "cluster": "hashslot.admin.cli",
+    "cluster": "hashslot.cli.cluster",
     "down": "hashslot.cli.running",
     "experiment": "hashslot.experiments.cli",
     "lab": "hashslot.lab.cli",

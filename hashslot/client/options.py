@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Literal
 
@@ -95,6 +95,15 @@ class TlsOptions:
 
 
 @dataclass(frozen=True, slots=True)
+class StoredLogin:
+    """The login from a local cluster's files. The user has not given it, so only the `addresses` of that cluster get it."""
+
+    user: str
+    password: str = field(repr=False)
+    addresses: set[Address] = field(compare=False)
+
+
+@dataclass(frozen=True, slots=True)
 class ConnectOptions:
     """The credentials and connection options for all nodes. `tls` is None for plain TCP."""
 
@@ -103,6 +112,20 @@ class ConnectOptions:
     timeout_s: float = 10.0
     """The timeout for connecting and for each reply."""
     tls: TlsOptions | None = None
+    stored_login: StoredLogin | None = None
+    """It applies only through `for_address`, and only if there are no other credentials."""
+
+    def for_address(self, address: Address) -> ConnectOptions:
+        """Return the options for the node at `address`, which have the stored login if the node belongs to its cluster."""
+        login = self.stored_login
+        if login is None or self.credentials or address not in login.addresses:
+            return self
+        return replace(self, user=login.user, password=login.password)
+
+    def add_member(self, seed: Address, member: Address) -> None:
+        """Note that the cluster of the node at `seed` has a node at `member`, which thus gets the same login."""
+        if self.stored_login is not None and seed in self.stored_login.addresses:
+            self.stored_login.addresses.add(member)
 
     @property
     def credentials(self) -> tuple[str, ...]:

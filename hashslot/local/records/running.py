@@ -9,18 +9,16 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct, convert
 
-from hashslot.client.options import ConnectOptions, TlsOptions
+from hashslot.client.options import ConnectOptions, StoredLogin, TlsOptions
 from hashslot.health.summary import HealthSummary
 from hashslot.local.launching.children import LOG_FILE, SECRET_FILE
-from hashslot.local.launching.node_options import choose_admin_login, share_includes
+from hashslot.local.launching.node_options import choose_admin_login, may_restrict_default_user, share_includes
 from hashslot.local.records.detached import find_detached
 from hashslot.local.records.run_directory import LocalServerError, has_launcher, read_own_record, read_records
 from hashslot.local.survey import survey_health
 from hashslot.node.access.launcher_login import CONTROL_USER
 
 if TYPE_CHECKING:
-    import ssl
-
     from hashslot.node.settings.config import Config
 
 
@@ -140,8 +138,21 @@ def read_login(server: RunningServer, options: Sequence[str]) -> Sequence[str]:
     return () if config is None else ConnectOptions(*choose_admin_login(config)).credentials
 
 
-def _create_tls_context(server: RunningServer) -> ssl.SSLContext | None:
-    """Return the TLS context for the nodes of `server`, or None without TLS. Raises: OSError if a file cannot be loaded."""
+def read_connect_options(server: RunningServer) -> ConnectOptions | None:
+    """Return the TLS options and the stored login of `server`, or None unless this user's `hashslot up` still runs it."""
+    directory = Path(server.directory)
+    if not read_own_record(directory) or (config := _read_settings(server)) is None:
+        return None
+    user, password = "", config.requirepass
+    if may_restrict_default_user(config):
+        with suppress(OSError):
+            user, password = CONTROL_USER, (directory / SECRET_FILE).read_text(encoding="utf-8")
+    login = StoredLogin(user, password, {(node.host, node.port) for node in server.nodes})
+    return ConnectOptions(tls=_build_tls_options(server), stored_login=login)
+
+
+def _build_tls_options(server: RunningServer) -> TlsOptions | None:
+    """Return the TLS options for the nodes of `server`, or None without TLS."""
     if not (files := server.tls):
         return None
     has_authority = "cacert" in files or "cacertdir" in files
@@ -150,7 +161,7 @@ def _create_tls_context(server: RunningServer) -> ssl.SSLContext | None:
         from hashslot.node.net.transport.tls import get_outbound_identity
 
         key_password = get_outbound_identity(config).key_password
-    return TlsOptions(files, "authority" if has_authority else "nothing", key_password).context
+    return TlsOptions(files, "authority" if has_authority else "nothing", key_password)
 
 
 def check_health(server: RunningServer, login: Sequence[str] = ()) -> HealthSummary:
@@ -158,7 +169,8 @@ def check_health(server: RunningServer, login: Sequence[str] = ()) -> HealthSumm
     if not server.nodes[0].port:
         return HealthSummary("unknown", "it has no TCP port")
     try:
-        tls = _create_tls_context(server)
+        options = _build_tls_options(server)
+        tls = None if options is None else options.context
     except OSError as error:
         return HealthSummary("unknown", f"its TLS files cannot be loaded ({error})")
     logins: list[Sequence[str]] = [(), login] if login else [()]  # Only a node that asks for a password is sent one.

@@ -146,7 +146,7 @@ def test_errors_suggest_the_next_step(mixed: NamedPrimaries) -> None:
     assert f"hashslot node --port {port} --cluster-enabled yes" in output
     assert "docker compose up --wait" in output
     run("call", "--only", "primaries", mixed.o, "DBSIZE")
-    assert "go before CLUSTER" in run("call", mixed.o, "DBSIZE", "--only", "primaries", status=2).output
+    assert "go before COMMAND" in run("call", mixed.o, "DBSIZE", "--only", "primaries", status=2).output
 
 
 def test_node_can_be_named_by_its_port(mixed: NamedPrimaries) -> None:
