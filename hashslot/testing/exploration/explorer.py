@@ -87,7 +87,8 @@ class Findings:
     Attributes:
         passed: The number of runs in which all faults have happened, and the test has passed.
         raised: The number of runs in which the injected error has reached the test.
-        unretried: The number of those runs that did not have the option `retry`.
+        half_done: Those runs of an `explore()` block that ended between two writes, each with the write that it left out.
+        unretried: The number of the `raised` runs that did not have the option `retry`.
         requests: The number of requests at which faults were tried.
         tried: The number of runs with faults that have been performed and judged, without their repeats.
         over_limit: The number of runs that `max_runs` has prevented.
@@ -106,6 +107,7 @@ class Findings:
 
     passed: int = 0
     raised: int = 0
+    half_done: list[tuple[RunResult, Request]] = field(default_factory=list)
     unretried: int = 0
     requests: int = 0
     tried: int = 0
@@ -468,8 +470,20 @@ class BlockExplorer:
             self.add_note(_NO_FORCED_RETRIES)
         if result.has_raised_injected_error and result.recording.ended_tasks:
             self.add_note(f"A run was not checked, because a task or thread ended: {result.recording.ended_tasks[0]}")
+        if result.has_raised_injected_error and not options.counts_errors:
+            self._note_missing_write(result)
         if has_passed and options.pairs and not trial.earlier and trial.fault not in LASTING_FAULTS:
             self._add_trials(self._get_remainder(result.recording), result.plan.injections, trial.place, is_poll)
+
+    def _note_missing_write(self, result: RunResult) -> None:
+        """Add the run `result` to the findings if it has made some of the block's usual writes, but not all."""
+        if result.error is None or result.error.is_from_client:  # A test on the control port continues after that.
+            return
+        sent = RequestSequence(result.recording.requests, self._options.ignored)
+        made = [each for each in sent.explored if each.has_effect]
+        usual = [each for each in self._second.explored if each.has_effect]
+        if 0 < len(made) < len(usual):
+            self._findings.half_done.append((result, usual[len(made)]))
 
     def _fails_by_delay_alone(self, result: RunResult) -> Generator[RunPlan, RunResult, bool]:
         """Return whether the whole test in `result` also fails if its request only waits as long as the fault has taken.

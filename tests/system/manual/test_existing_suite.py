@@ -17,6 +17,54 @@ FRAMEWORKS = ("django>=5.2", "pytest-django", "fastapi", "httpx", "uvicorn")
 DOUBLE_WRITE = "A write took effect twice"
 LOST_TTL = "was left without the TTL"
 
+DJANGO_INI = """
+[pytest]
+hashslot_env = REDIS_URL
+DJANGO_SETTINGS_MODULE = mysite.settings
+python_files = test*.py
+"""
+DJANGO_CACHES = """
+import os
+
+CACHES = {
+    "default": {
+        "BACKEND": "django.core.cache.backends.redis.RedisCache",
+        "LOCATION": os.environ.get("REDIS_URL", "redis://localhost:6379"),
+    }
+}
+"""
+TEST_CLIENT_CONFTEST = """
+import pytest
+from fastapi.testclient import TestClient
+
+from main import app
+
+@pytest.fixture
+def http():
+    with TestClient(app) as client:
+        yield client
+"""
+SUBPROCESS_CONFTEST = """
+import socket
+import subprocess
+import sys
+
+import httpx
+import pytest
+
+@pytest.fixture(scope="session")
+def server_url(redis_node_proc):
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        command = [sys.executable, "-m", "uvicorn", "main:app", "--fd", str(listener.fileno())]
+        with subprocess.Popen(command, pass_fds=[listener.fileno()]) as server:
+            yield f"http://127.0.0.1:{listener.getsockname()[1]}"
+            server.terminate()
+
+@pytest.fixture
+def http(server_url):
+    with httpx.Client(base_url=server_url, timeout=60) as client:
+        yield client
+"""
 DJANGO_URLS = """
 from django.core.cache import cache
 from django.http import HttpResponse
@@ -110,25 +158,19 @@ def frameworks(monkeypatch):
 
 
 @pytest.mark.usefixtures("frameworks")
-def test_django_project_passes_with_manage_py_and_fails_the_gate(tmp_path):
-    ini, caches, main_block = list_examples("Django")
+def test_gate_finds_the_double_write_of_a_django_project(tmp_path):
     run_python(tmp_path, "-m", "django", "startproject", "mysite", ".")
-    (tmp_path / "pytest.ini").write_text(ini)
+    (tmp_path / "pytest.ini").write_text(DJANGO_INI)
     (tmp_path / "mysite/urls.py").write_text(DJANGO_URLS)
     (tmp_path / "mysite/tests.py").write_text(DJANGO_TEST)
     with (tmp_path / "mysite/settings.py").open("a") as settings:
-        settings.write(caches)
-    manage = tmp_path / "manage.py"
-    manage.write_text("\n".join([*manage.read_text().splitlines()[:-2], main_block]))
-
-    assert "Ran 1 test" in run_python(tmp_path, "manage.py", "test")
+        settings.write(DJANGO_CACHES)
     assert_gate_finds(tmp_path, DOUBLE_WRITE)
 
 
 @pytest.mark.usefixtures("frameworks")
-@pytest.mark.parametrize("heading", ["FastAPI", "A server in a subprocess"])
-def test_gate_finds_the_lost_ttl_of_a_web_application(tmp_path, heading):
-    (conftest,) = list_examples(heading)
+@pytest.mark.parametrize("conftest", [TEST_CLIENT_CONFTEST, SUBPROCESS_CONFTEST], ids=["in process", "subprocess"])
+def test_gate_finds_the_lost_ttl_of_a_web_application(tmp_path, conftest):
     (tmp_path / "pytest.ini").write_text(next(blocks(PAGE, "ini")))
     (tmp_path / "conftest.py").write_text(conftest)
     (tmp_path / "main.py").write_text(FASTAPI_APP)

@@ -118,7 +118,22 @@ def list_omissions(findings: Findings) -> list[str]:
         lines.append(
             f"Not counted: {format_count(findings.missed_polls, 'run')} without the poll that was to get the fault."
         )
-    return [*lines, *findings.notes]
+    return [*lines, *_describe_half_done(findings.half_done), *findings.notes]
+
+
+def _describe_half_done(runs: list[tuple[RunResult, Request]]) -> Iterator[str]:
+    """Yield lines that name the `runs` which ended between two writes, each with the write that it left out."""
+    if not runs:
+        return
+    yield (
+        f"Not checked: {format_count(len(runs), 'run')} ended between two writes, and skipped the assertions. "
+        "Pass allow=redis.RedisError to explore(), and assert what must hold even then."
+    )
+    for run, missing in runs[:_GAPS_MAX]:
+        site = f" from {missing.source}" if missing.call is not None and missing.call.site else ""
+        yield f"  {run.plan} ended before {missing.arrived.text}{site}"
+    if len(runs) > _GAPS_MAX:
+        yield f"  and {len(runs) - _GAPS_MAX} more"
 
 
 def format_report(findings: Findings, format_replay: Callable[[RunPlan], str]) -> str:

@@ -31,12 +31,12 @@ def use_short_assertion_messages(monkeypatch):
 
 def test_each_example_fails_with_its_report_and_passes_with_its_fix(run):
     reports = []
-    for name in ("test_counter", "test_lock", "test_queue"):
+    for name in ("test_checkout", "test_counter", "test_lock", "test_queue"):
         code, report, fix, *_ = list_blocks(f"{name}.py")
         run.makepyfile(**{name: code, f"{name}_fixed": code + fix})
         reports.append(report)
     result = run.runpytest_subprocess()
-    result.assert_outcomes(passed=3, failed=3)
+    result.assert_outcomes(passed=4, failed=4)
     assert [report for report in reports if report not in result.stdout.str()] == []
 
 

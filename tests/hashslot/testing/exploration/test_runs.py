@@ -762,3 +762,19 @@ def test_client_reloads_its_slot_map_at_once_after_an_injected_crash(cluster):
         cluster.kill("a")
         with pytest.raises(redis.ConnectionError):
             client.get("a")
+
+
+def test_run_that_ends_between_two_writes_is_named_and_an_invariant_fails_it(server, explore):
+    def check_out(client):
+        client.get("price")
+        client.set("charged", 1)
+        client.sadd("jobs", "ship")
+
+    def is_consistent(client):
+        return client.exists("jobs") or not client.exists("charged")
+
+    _, note, run = explore(server, check_out, is_consistent, faults="downtime").splitlines()
+    assert note.startswith("Not checked: 1 run ended between two writes") and "allow=redis.RedisError" in note
+    assert run.startswith("  downtime/sadd/jobs/1 ended before SADD jobs ship from ")
+    report = explore(server, check_out, is_consistent, faults="downtime", allow=redis.RedisError)
+    assert report.startswith("1 of 3 runs") and "downtime/sadd/jobs/1" in report and "Not checked" not in report
