@@ -18,6 +18,7 @@ from hashslot.admin import cli as admin
 from hashslot.cli.running import select_servers
 from hashslot.client.defaults import get_default_port
 from hashslot.formats.host_port import HostPort
+from hashslot.formats.option_types import ADDRESS
 from hashslot.local.records.run_directory import LocalServerError
 
 if TYPE_CHECKING:
@@ -40,8 +41,9 @@ class _LocalCommand(click.Command):
         self._arguments = [each for each in command.params if isinstance(each, click.Argument)]
         self._position = [each.name for each in self._arguments].index("entry")
         params = [*map(copy.copy, command.params), _DIRECTORY_OPTION]
+        precedes_address = any(each.type is ADDRESS for each in self._arguments[self._position + 1 :])
         for entry in params:
-            if entry.name == "entry" and entry.required:
+            if entry.name == "entry" and entry.required and not precedes_address:
                 entry.metavar = f"[{entry.metavar}]"
         super().__init__(command.name, command.context_settings, self._run, params, command.help, command.epilog)
 

@@ -111,7 +111,10 @@ def test_call_runs_the_command_on_all_selected_nodes(mixed: NamedPrimaries) -> N
     assert lines.count("  2) 2000") == 4
     assert run("call", "--only", "replicas", mixed.r, "PING", status=1).stderr.endswith("has no replicas\n")
     assert "(error)" in run("call", "--only", "primaries", mixed.r, "NO", "SUCH", status=1).output
-    run("call", mixed.r, "--only", "primaries", "PING", status=2)
+    assert (
+        run("call", mixed.r, "--only", "primaries", "PING").output
+        == run("call", "--only", "primaries", mixed.r, "PING").output
+    )
     assert run("set-timeout", mixed.r, 2500).output.count("2500 ms") == 4
     run("set-timeout", mixed.r, 2000)
 
