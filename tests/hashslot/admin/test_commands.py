@@ -111,7 +111,10 @@ def test_call_runs_the_command_on_all_selected_nodes(mixed: NamedPrimaries) -> N
     assert lines.count("  2) 2000") == 4
     assert run("call", "--only", "replicas", mixed.r, "PING", status=1).stderr.endswith("has no replicas\n")
     assert "(error)" in run("call", "--only", "primaries", mixed.r, "NO", "SUCH", status=1).output
-    run("call", mixed.r, "--only", "primaries", "PING", status=2)
+    assert (
+        run("call", mixed.r, "--only", "primaries", "PING").output
+        == run("call", "--only", "primaries", mixed.r, "PING").output
+    )
     assert run("set-timeout", mixed.r, 2500).output.count("2500 ms") == 4
     run("set-timeout", mixed.r, 2000)
 
@@ -146,7 +149,7 @@ def test_errors_suggest_the_next_step(mixed: NamedPrimaries) -> None:
     assert f"hashslot node --port {port} --cluster-enabled yes" in output
     assert "docker compose up --wait" in output
     run("call", "--only", "primaries", mixed.o, "DBSIZE")
-    assert "go before CLUSTER" in run("call", mixed.o, "DBSIZE", "--only", "primaries", status=2).output
+    assert "go before COMMAND" in run("call", mixed.o, "DBSIZE", "--only", "primaries", status=2).output
 
 
 def test_node_can_be_named_by_its_port(mixed: NamedPrimaries) -> None:
