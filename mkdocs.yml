@@ -29,7 +29,6 @@ nav:
       - changelog.md
   - Tutorials:
       - tutorials/first-cluster.md
-      - tutorials/measure-resharding.md
   - Guides:
       - Test your application:
           - existing-suite.md
@@ -96,9 +95,6 @@ nav:
           - reference/resharding.md
           - reference/backups.md
       - Tools:
-          - reference/plan.md
-          - reference/lab.md
-          - reference/experiments.md
           - reference/simulation.md
       - For contributors:
           - internals/architecture.md

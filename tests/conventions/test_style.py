@@ -23,6 +23,7 @@ LONGER_FUNCTIONS: dict[str, str] = {}
 """Functions that may be longer ("module:name"), each with the reason."""
 
 EMPTY_BODIES = {
+    "hashslot.admin.byte_progress:ignore_progress": "A short pass over a file shows no progress.",
     "hashslot.node.net.faults.dropped_connections:resume_reading": "A dropped connection has no input.",
     "hashslot.node.net.faults.dropped_connections:write": "A dropped connection loses its output.",
     "hashslot.node.memory.eviction:begin_round": "The Python engine's search for a key to evict has no rounds.",

@@ -100,8 +100,7 @@ def _parse_database_prefix(text: str) -> tuple[int, str]:
 )
 @click.option(
     "--until",
-    "until_s",
-    type=OptionType("time", _parse_until),
+    type=OptionType("moment", _parse_until),
     help="Restore the data as it was before this second: an age such as 10m, or a time such as 2027-01-05T14:30:00Z.",
 )
 @click.option("--follow", is_flag=True, help="Keep copying a server's changes, until you type `finish` or send SIGUSR1.")
@@ -130,7 +129,7 @@ def restore(
     patterns: tuple[str, ...],
     tags: tuple[str, ...],
     prefixes: tuple[tuple[int, str], ...],
-    until_s: int | None,
+    until: int | None,
     follow: bool,
     existing: ExistingKeys,
     skip_unsupported: bool,
@@ -161,7 +160,7 @@ def restore(
     selection, server = _build_selection(patterns, tags, prefixes), _find_source_server(paths, connect_options)
     if follow and (server is None or existing != "refuse"):
         raise click.UsageError("--follow needs the URL of a running server, and an empty target without --existing.")
-    if until_s is not None and server is not None:
+    if until is not None and server is not None:
         raise click.UsageError("--until reads a cluster's files. Give its directory, and not its address.")
     with tempfile.TemporaryDirectory(prefix="hashslot-restore-") as directory:
         scratch, confirm = Path(directory), partial(confirm_plan, yes, dry_run, "Restore this data?")
@@ -178,7 +177,7 @@ def restore(
         with connect_to_primaries(entry, connect_options) as primaries:
             with _explain_failure(lambda: _UNCHANGED):
                 if server is None:
-                    source = open_files(list(map(Path, paths)), until_s, scratch)
+                    source = open_files(list(map(Path, paths)), until, scratch)
                 else:
                     with (side := ServerSide(*server)).connect() as servers:
                         source = side.take_snapshot(servers, scratch)

@@ -43,6 +43,7 @@ _FLUSH_THRESHOLD = 1000
 """With more surplus keys than this, RESET flushes the database instead of deleting them one by one."""
 _REPLICA_TIMEOUT_MS = 5000
 """How long RESET waits for replicas to reset too."""
+_COPIED_STRING_BYTES = 64
 _LOSSLESS = SaveOptions(version=RDB_VERSION_FIELD_EXPIRY)
 """The default options would drop the expiry times of hash fields."""
 
@@ -291,8 +292,12 @@ def _copy_data(ctx: Context) -> BaselineData:
 
 
 def _copy_without_sharing(value: Value) -> Value | DumpedValue:
-    """Return a copy of `value` that shares no memory with the native keyspace. Any type but a string is serialized."""
-    return copy_value(value) if type(value) in STRING_TYPES else DumpedValue(dump(value, _LOSSLESS))
+    """Return a copy of `value` that shares no memory with the native keyspace.
+
+    Only a short or mutable string is not serialized. The keyspace may refer to the object of a long one.
+    """
+    is_long_bytes = type(value) is bytes and len(value) > _COPIED_STRING_BYTES
+    return copy_value(value) if type(value) in STRING_TYPES and not is_long_bytes else DumpedValue(dump(value, _LOSSLESS))
 
 
 def _is_unchanged(current: Value, saved: Value | DumpedValue) -> bool:

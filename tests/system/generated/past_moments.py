@@ -17,6 +17,8 @@ from hashslot.node.types.hash import Hash
 from tests.support.simulated.actors import Finding
 from tests.system.generated.world import World
 
+_BLOCKING_KEYS = (b"}q", b"}r")
+"""The oracle gets the requests of `block_on_keys` only when they have ended, which may be seconds later."""
 _MOMENTS = 2
 """Each takes a process for every shard."""
 
@@ -62,7 +64,8 @@ class PastMoments:
             actual = {
                 each.key: _describe(decode_value(each.value.encoded), each.expire_ms, second * 1000) for each in records
             }
-            if wrong := sorted(key for key in {*actual, *expected} if actual.get(key) != expected.get(key)):
+            keys = [key for key in {*actual, *expected} if not key.endswith(_BLOCKING_KEYS)]
+            if wrong := sorted(key for key in keys if actual.get(key) != expected.get(key)):
                 examples = [(key, actual.get(key), expected.get(key)) for key in wrong[:5]]
                 raise Finding("different past", f"at second {second}, restored and expected: {examples}")
             if len(actual) < len(records):

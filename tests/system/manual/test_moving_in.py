@@ -54,7 +54,10 @@ def test_page_moves_a_running_shop(terminal):
         "until [ -e ready ]; do sleep 0.1; done\n"
     )
     terminal.run_block(ShellBlock("", "sh", given))
-    for step in list_steps("docs/moving-in.md"):
+    steps = list(list_steps("docs/moving-in.md"))
+    markers = [step.marker for step in steps if isinstance(step, ShellBlock)]
+    assert markers == ["plan", "test", "start", "check", "follow", "switch"]
+    for step in steps:
         if isinstance(step, SavedFile):
             terminal.save_file(step)
         else:
