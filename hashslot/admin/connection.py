@@ -5,6 +5,7 @@ Replies are returned as raw RESP2 values.
 
 from __future__ import annotations
 
+import re
 import socket
 import time
 from collections.abc import Iterable, Iterator, Sequence
@@ -20,6 +21,7 @@ from hashslot.formats.host_port import HostPort
 
 UNEXPECTED_PASSWORD = "it has no password set, but one was given (-a, HASHSLOT_AUTH or REDISCLI_AUTH): omit it"
 AUTH_HINT = "give the cluster's password with -a, or in HASHSLOT_AUTH or REDISCLI_AUTH"
+_USUAL_OPTIONS = re.compile("HASHSLOT_AUTH|--(tls|cacert|cert|insecure)")
 _MAX_PIPELINE = 1024
 """The most requests in flight to one node. More could fill the socket buffers on both sides."""
 _POLL_S = 0.05
@@ -260,10 +262,17 @@ class AdminConnection:
                 raise
 
     def _explain_connection_error(self, error: Exception) -> str:
+        """Return `_describe_error`, without naming options that are for another server."""
+        text, advice = self._describe_error(error), self._connect_options.own_advice
+        if advice and _USUAL_OPTIONS.search(text):
+            return f"{re.sub(r' [(].*|(?<!TLS): [^:]*$', '', text)}: {advice}"
+        return text
+
+    def _describe_error(self, error: Exception) -> str:
         """Return a short explanation of a connection `error`, with a hint at the likely cause."""
         text, uses_tls = str(error), self.uses_tls
         if isinstance(error, NodeReplyError):
-            return _explain_refusal(text, self._connect_options.auth_hint)
+            return _explain_refusal(text)
         if isinstance(error, TimeoutError):
             hint = ": does this port use TLS?" if uses_tls and not self.has_answered else ""
             return f"no answer within {self._connect_options.timeout_s:g} s{hint}"
@@ -300,14 +309,10 @@ class AdminConnection:
             self._connection = None
 
 
-def _explain_refusal(text: str, own_hint: str) -> str:
-    """Return an explanation of the error `text` with which a node has refused a connection or a login.
-
-    `own_hint` replaces the advice about the usual options.
-    """
-    hint = own_hint or AUTH_HINT
+def _explain_refusal(text: str) -> str:
+    """Return an explanation of the error `text` with which a node has refused a connection or a login."""
     if "without any password" in text:
-        return "it has no password set, but one was given: omit it" if own_hint else UNEXPECTED_PASSWORD
+        return UNEXPECTED_PASSWORD
     if text.startswith("NOAUTH"):
-        return f"it requires a password: {hint}"
-    return f"it rejected the password: {hint}" if text.startswith("WRONGPASS") else text.removeprefix("ERR ")
+        return f"it requires a password: {AUTH_HINT}"
+    return f"it rejected the password: {AUTH_HINT}" if text.startswith("WRONGPASS") else text.removeprefix("ERR ")

@@ -112,8 +112,8 @@ class ConnectOptions:
     timeout_s: float = 10.0
     """The timeout for connecting and for each reply."""
     tls: TlsOptions | None = None
-    auth_hint: str = ""
-    """How to give this login, if the usual options are for another server."""
+    own_advice: str = ""
+    """How to give this login and TLS, if the usual options are for another server."""
     stored_login: StoredLogin | None = None
     """It applies only through `for_address`, and only if there are no other credentials."""
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from pathlib import Path
 from typing import BinaryIO
 
 from msgspec import Struct
@@ -18,6 +19,8 @@ from hashslot.node.replication.stream_parser import StreamParser
 from hashslot.node.text.numbers import is_replication_offset
 
 POSITION_PREFIX, TIMESTAMP_PREFIX = b"#AT:", b"#TS:"
+HEADER_BYTES = 4096
+"""The start of a file that has its position and its first aux fields."""
 _SCAN_BYTES = 1 << 20
 _FIRST_HEADER = re.compile(rb"(?:#[^\n]*\n)*\*\d+(\r*)\n")
 """Matches the comment lines that open a file and the first line of a request, and captures the CRs that end that line."""
@@ -79,6 +82,12 @@ def read_base_fields(start: bytes) -> dict[bytes, bytes]:
         return {record.name: record.value for record in RdbReader().feed(start) if type(record) is AuxField}
     except RdbError:
         return {}
+
+
+def read_file_fields(path: Path) -> dict[bytes, bytes]:
+    """Return `read_base_fields` of the RDB or AOF file at `path`. Raises: OSError."""
+    with path.open("rb") as file:
+        return read_base_fields(file.read(HEADER_BYTES))
 
 
 def read_base_position(start: bytes) -> ReplicationPosition | None:

@@ -18,14 +18,13 @@ import msgspec
 from msgspec import Struct
 
 from hashslot.cluster.slots import SlotRange
-from hashslot.node.aof.file_format import read_base_fields
+from hashslot.node.aof.file_format import read_file_fields
 from hashslot.node.aof.manifest import Manifest, ManifestError, parse_manifest
 
 RETAINED_DIRECTORY = "retained"
 ROLES_FILE = "roles.jsonl"
 GENERATION_SUFFIX = ".generation"
 REMOVED_NODE_PREFIX = "removed-"
-_HEADER_BYTES = 4096
 
 
 class RoleRecord(Struct, frozen=True, omit_defaults=True):
@@ -33,6 +32,7 @@ class RoleRecord(Struct, frozen=True, omit_defaults=True):
 
     Attributes:
         shard: The shard whose primary the node is.
+        owners: The starts of the IDs of all nodes that own slots, by which a reader notices that one's files are missing.
         importing: The slots that it imports key by key. It has the only copy of some of their keys.
         incoming: The slots that it imports atomically. It has all their keys once their owner has given them up.
         lacks_data: Whether its AOF is off or incomplete.
@@ -45,6 +45,8 @@ class RoleRecord(Struct, frozen=True, omit_defaults=True):
     importing: tuple[SlotRange, ...] = ()
     incoming: tuple[SlotRange, ...] = ()
     lacks_data: bool = False
+    node: str = ""
+    owners: tuple[str, ...] = ()
 
     def encode(self) -> bytes:
         """Return the record's line. It begins with the newline, so that it cannot join a line that a crash has torn."""
@@ -71,8 +73,7 @@ def read_roles(aof_directory: Path) -> list[RoleRecord]:
 
 def read_creation_time_s(base: Path) -> int:
     """Return the Unix time at which the snapshot in the AOF file `base` began, or 0 if it has none. Raises: OSError."""
-    with base.open("rb") as file:
-        return int(read_base_fields(file.read(_HEADER_BYTES)).get(b"ctime", 0))
+    return int(read_file_fields(base).get(b"ctime", 0))
 
 
 def name_generation(manifest: Manifest, end_s: int) -> str:

@@ -31,6 +31,7 @@ from hashslot.node.base.files import fsync_directory, sync_path, write_atomicall
 from hashslot.node.base.logs import log
 from hashslot.node.state.core import NodeCore
 
+_ID_LENGTH = 12
 _PRUNE_INTERVAL_MS = 2000
 _RESERVE_BYTES = 1 << 30
 """Kept free besides the room for a rewrite. On a small disk, a tenth of its size is."""
@@ -176,6 +177,8 @@ def _describe_primary(cluster: ClusterMachine, *, lacks_data: bool) -> RoleRecor
         importing=tuple(slots_to_ranges(sorted(slotmap.importing))),
         incoming=tuple(slot_range for grant in slotmap.imports.values() for slot_range in grant.ranges),
         lacks_data=lacks_data,
+        node=myself.id[:_ID_LENGTH],
+        owners=tuple(sorted(owner[:_ID_LENGTH] for owner in slotmap.owners())),
     )
 
 

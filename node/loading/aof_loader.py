@@ -22,6 +22,7 @@ from msgspec.structs import replace
 from hashslot.node.aof import length_record
 from hashslot.node.aof.directory import AofDirectory
 from hashslot.node.aof.file_format import (
+    HEADER_BYTES,
     CorruptAofError,
     ReplicationPosition,
     encode_select,
@@ -52,7 +53,6 @@ from hashslot.node.state.scheduler import BUDGET_NS
 from hashslot.node.stats.meters import RequestMeters
 from hashslot.node.text.terminal import format_command
 
-_HEADER_BYTES = 4096
 _READ_BYTES = 256 * 1024
 _NATIVE_BATCH_BYTES = 32 * 1024
 """Bytes that the native engine applies in one call. It may exceed this by one request."""
@@ -75,7 +75,7 @@ class _ArityError(CorruptAofError):
 def _estimate_history(path: Path) -> int:
     """Return the highest history number in the AOF file `path`, or more, without loading it. Raises: OSError."""
     with path.open("rb") as file:
-        start = file.read(_HEADER_BYTES)
+        start = file.read(HEADER_BYTES)
         if start.startswith(_RDB_MAGIC):
             return read_aux_history(read_base_fields(start))
         file.seek(0)
@@ -204,7 +204,7 @@ class AofLoader:
         """
         for path in reversed(self._paths):
             with path.open("rb") as file:
-                start = file.read(_HEADER_BYTES)
+                start = file.read(HEADER_BYTES)
             size = path.stat().st_size
             position, annotation_end = find_first_position(start) or (read_base_position(start), size)
             if position is not None:
@@ -227,7 +227,7 @@ class AofLoader:
         if self._is_foreign or position is None:
             with self._paths[0].open("rb") as file:  # The open file may still buffer bytes that were truncated.
                 file.seek(self._requests_offset)
-                if file.read(_HEADER_BYTES) not in (b"", encode_select(database)):
+                if file.read(HEADER_BYTES) not in (b"", encode_select(database)):
                     self._end_position = None
         else:
             self._end_position, self._end_database = replace(position, offset=position.offset + later_bytes), database
@@ -302,7 +302,7 @@ class AofLoader:
         self._parser = StreamParser()
         self._file_offset = self._valid_offset = self._requests_offset = 0
         self._is_foreign = True
-        if (start := self._file.read(_HEADER_BYTES)).startswith(_RDB_MAGIC):
+        if (start := self._file.read(HEADER_BYTES)).startswith(_RDB_MAGIC):
             self._end_position = read_base_position(start)
             self._rdb = RdbReader(relaxed=self._core.config.rdb_version_check == "relaxed")
             self._rdb.bulk_loader = make_native_key_loader(self._core.databases)

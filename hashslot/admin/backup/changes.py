@@ -15,22 +15,17 @@ from hashslot.admin.backup.download import SnapshotDownload, SnapshotPosition, r
 from hashslot.admin.backup.selection import KeyName, KeySelection
 from hashslot.admin.connection import AdminConnection, AdminError
 from hashslot.formats.host_port import HostPort
-from hashslot.node.aof.file_format import read_base_fields
+from hashslot.node.aof.file_format import read_file_fields
 from hashslot.node.protocol.errors import CommandError, ProtocolError
 from hashslot.node.protocol.registry import Args, CommandTable, Flag
 from hashslot.node.replication.recorder import is_script_call
 from hashslot.node.replication.stream_parser import StreamParser
 
-_HEADER_BYTES = 4096
 _WHOLE_DATABASES = frozenset((b"flushall", b"flushdb", b"swapdb", b"sflush"))
 _DELETIONS = frozenset((b"del", b"unlink", b"hdel"))
 """The commands that a server itself sends when keys or fields expire."""
 _SMALL_READ_BYTES, _PAUSE_S = 8192, 0.01
 """After a small read, the thread pauses, so that it handles more writes at once."""
-
-
-class DatabaseReplaced(AdminError):
-    """A command has changed all keys of a database, without naming them."""
 
 
 @cache
@@ -76,8 +71,7 @@ class ChangedKeys:
 
     def follow(self, download: SnapshotDownload, position: SnapshotPosition, snapshot: Path) -> None:
         """Start to read the stream of `download`, which has just written the file `snapshot` at `position`."""
-        with snapshot.open("rb") as file:
-            database = max(0, int(read_base_fields(file.read(_HEADER_BYTES)).get(b"repl-stream-db", 0)))
+        database = max(0, int(read_file_fields(snapshot).get(b"repl-stream-db", 0)))
         self._offsets[download.host] = position.offset
         self._threads[download] = threading.Thread(target=self._run, args=(download, position, database), daemon=True)
         self._threads[download].start()
@@ -108,7 +102,7 @@ class ChangedKeys:
         if name == b"select":
             return int(args[1])
         if name in _WHOLE_DATABASES:
-            raise DatabaseReplaced(f"the source has run {name.decode().upper()}")
+            raise AdminError(f"the source has run {name.decode().upper()}")
         for key_name in list_written_keys(database, args):
             if self._selection.selects(key_name[1]):
                 self._keys.add(key_name)

@@ -19,6 +19,7 @@ import click
 
 from hashslot.admin.options import PLAN_OPTIONS, admin_command, confirm_plan
 from hashslot.formats.option_types import ADDRESS, ADDRESS_FOR_WRITES, OptionType, warn_about_unused_parts
+from hashslot.formats.printing import echo
 from hashslot.formats.sentences import end_sentence
 
 if TYPE_CHECKING:
@@ -28,7 +29,10 @@ if TYPE_CHECKING:
     from hashslot.formats.host_port import HostPort
 
 SOURCE_AUTH_VARIABLE = "HASHSLOT_SOURCE_AUTH"
-_SOURCE_AUTH_HINT = f"give the source's login as redis://USER:PASSWORD@HOST:PORT, or its password in {SOURCE_AUTH_VARIABLE}"
+_SOURCE_HINT = (
+    f"the source's login and TLS go into its URL, as in rediss://USER:PASSWORD@HOST:PORT?ssl_ca_certs=FILE, with redis:// "
+    f"for no TLS. Its password may be in {SOURCE_AUTH_VARIABLE}"
+)
 _UNCHANGED = "Nothing was changed"
 _UNFINISHED = "The restore is unfinished, and the same command continues it"
 
@@ -171,7 +175,9 @@ def restore(
                 confirm=confirm, should_finish=request.is_made, on_not_quiet=request.refuse,
             )  # fmt: skip
             copy = ServerCopy(ServerSide(*server, is_followed=follow), ServerSide(entry, connect_options), options, scratch)
-            with _explain_failure(lambda: _UNFINISHED if copy.has_written else _UNCHANGED):
+            with _explain_failure(
+                lambda: "The copy is unfinished, and the same command makes it again" if copy.has_written else _UNCHANGED
+            ):
                 copy.run()
             return
         with connect_to_primaries(entry, connect_options) as primaries:
@@ -185,6 +191,8 @@ def restore(
                 source.fingerprint += selection.description
                 restorer = BackupRestorer(source, primaries, existing, skip_unsupported)
                 definitions = restorer.check(allows_incomplete=allow_incomplete)
+            if until is not None:
+                echo(f"To restore this same second later, pass --until {source.time}.")
             if confirm():
                 with _explain_failure(lambda: _UNFINISHED):
                     restorer.run(definitions)
@@ -223,7 +231,7 @@ def _find_source_server(paths: Sequence[str], target_options: ConnectOptions) ->
         raise click.UsageError("All databases of the source are copied. Leave the database out of its URL, and see --db.")
     warn_about_unused_parts(address)
     options = ConnectOptions(password=os.environ.get(SOURCE_AUTH_VARIABLE, ""), timeout_s=target_options.timeout_s)
-    return HostPort(address.host, address.port), apply_url_options(address, replace(options, auth_hint=_SOURCE_AUTH_HINT))
+    return HostPort(address.host, address.port), apply_url_options(address, replace(options, own_advice=_SOURCE_HINT))
 
 
 @contextmanager

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing
 from typing import IO, Any
 
+from hashslot.admin import display
 from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply, raise_first_error
 from hashslot.admin.databases import list_used_databases
 from hashslot.admin.restoring.payloads import decode_value
@@ -76,6 +77,8 @@ class ScanDownload:
             writer = RdbWriter(_OPTIONS)
             writer.write_header()
             (functions,) = server.execute_many([("FUNCTION", "DUMP")])
+            if isinstance(functions, ErrorReply) and not functions.text.startswith("unknown command"):
+                display.print_line(f"Warning: {functions}. Load any function libraries on the target yourself.")
             for code in restore_functions(functions) if isinstance(functions, bytes) else ():
                 writer.write_function(code)
             for database in list_used_databases(server):

@@ -9,7 +9,7 @@ import threading
 from contextlib import suppress
 
 from hashslot.admin import display
-from hashslot.admin.backup.server_copy import SourceNotQuiet
+from hashslot.admin.backup.server_copy import StillWritten
 
 _WORD = b"finish"
 _SIGNAL: int | None = getattr(signal, "SIGUSR1", None)
@@ -46,10 +46,10 @@ class FinishRequest:
                 if _WORD in data.lower():
                     self._make()
 
-    def refuse(self, reason: SourceNotQuiet) -> None:
+    def refuse(self, reason: StillWritten) -> None:
         """Withdraw the request for `reason`, if a person at a terminal can repeat it. Otherwise, raise that reason."""
         advice = "Stop the application's writes"
         if not (self._is_wanted and sys.stdin.isatty()):
-            raise SourceNotQuiet(f"{reason}. {advice} first" + ("" if self._is_wanted else ", or see --follow"))
+            raise StillWritten(f"{reason}. {advice} first" + ("" if self._is_wanted else ", or see --follow"))
         display.print_line(f"Not finished, because {reason}. {advice}, and type `finish` again.")
         self._is_made = False

@@ -75,6 +75,7 @@ class ClusterPast:
         self._generations = {directory: list_generations(directory) for directory in directories}
         changes = [_Primary(each, record) for each in directories if has_roles(each) for record in read_roles(each)]
         self._changes = sorted(changes, key=lambda change: change.record.time_ms)
+        self._nodes = {change.record.node for change in changes}
 
     def _iter_periods(self) -> Iterator[tuple[int, float, list[_Primary]]]:
         """Yield the first and the last second of each period without a change, and its primaries, the newest first."""
@@ -102,20 +103,29 @@ class ClusterPast:
         primaries = next((each for first_s, last_s, each in self._iter_periods() if first_s <= time_s <= last_s), [])
         assigned, missing = _assign_slots(primaries)
         if missing:
-            raise self._explain_gap(missing)
+            raise self._explain_gap(format_slots(bits_to_slots(missing)))
+        if absent := self._find_absent_owners(assigned):
+            raise self._explain_gap(f"the primary {min(absent)}")
         shards = []
         for primary, slots in assigned:
             if (generation := self._find_generation(primary, time_s)) is None:
-                raise self._explain_gap(slots)
+                raise self._explain_gap(format_slots(bits_to_slots(slots)))
             shards.append(ShardPast(tuple(generation.files), slots))
         return shards
 
-    def _explain_gap(self, slots: int) -> AdminError:
-        """Return the error for a time at which the files lack the bitmask of `slots`."""
+    def _find_absent_owners(self, assigned: Sequence[tuple[_Primary, int]]) -> set[str]:
+        """Return the owners of slots that the `assigned` primaries know, and of which there are no files.
+
+        Such a node may have replaced a dead primary, whose files would then pass for the current ones.
+        """
+        return {owner for primary, _ in assigned for owner in primary.record.owners} - self._nodes
+
+    def _explain_gap(self, missing: str) -> AdminError:
+        """Return the error for a time at which the files lack the data of what `missing` describes."""
         if (earliest_s := self.find_earliest_s()) is not None:
             return AdminError(f"the files reach back only to {format_time(earliest_s)}. Give that time or a later one")
         return AdminError(
-            f"the files lack the data of {format_slots(bits_to_slots(slots))}. Give the directories of all nodes, "
+            f"the files lack the data of {missing}. Give the directories of all nodes, "
             "each of which needs appendonly yes and an aof-retention above 0"
         )
 
@@ -125,7 +135,7 @@ class ClusterPast:
         for first_s, last_s, primaries in self._iter_periods():
             assigned, missing = _assign_slots(primaries)
             usable_s = max([first_s, *(self._find_start_s(primary, last_s) for primary, _ in assigned)])
-            if missing or usable_s > last_s or usable_s == math.inf:
+            if missing or self._find_absent_owners(assigned) or usable_s > last_s or usable_s == math.inf:
                 earliest_s = math.inf
             elif usable_s > first_s or earliest_s == math.inf:
                 earliest_s = usable_s

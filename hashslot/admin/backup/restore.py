@@ -46,8 +46,13 @@ class BackupRestorer:
         self._existing, self._skips_unsupported = existing, skips_unsupported
         primaries.require_settled()
         self._inspector, self._survey = KeyInspector(primaries), KeySurvey()
-        self._marker = os.fsencode(source.fingerprint)
-        self.is_resuming = primaries.execute_for_key(MARKER_KEY, "GET", MARKER_KEY) == self._marker
+        marker = read_marker(primaries)
+        self.is_resuming = marker == source.fingerprint
+        if marker.startswith("--until") and source.fingerprint.startswith("--until") and source.time not in marker:
+            raise AdminError(
+                f"a restore of another time is unfinished, and an age moves on. Continue it with --until "
+                f"{marker.split()[1]}, or first delete the key {MARKER_KEY.decode()}"
+            )
         self._expects_empty_target = existing == "refuse" and not self.is_resuming
 
     def check(self, *, allows_incomplete: bool = False) -> DefinitionRestorer:
@@ -59,7 +64,10 @@ class BackupRestorer:
         source, survey, broken_rules = self._source, self._survey, KeyExamples()
         existing_keys = _count_keys(self._primaries).total()
         if existing_keys and self._expects_empty_target:
-            raise AdminError(f"the target is not empty: it has {existing_keys:,} keys. {_EXISTING_ADVICE}")
+            raise AdminError(
+                f"the target is not empty: it has {existing_keys:,} keys. Check that {self._primaries.connections[0].host} "
+                f"is the target, which comes first. {_EXISTING_ADVICE}"
+            )
         is_from_cluster = source.manifest is not None and source.manifest.cluster
         may_break_rules = source.selection.renames or (self._primaries.cluster is not None and not is_from_cluster)
         names = NameSurvey(source.selection)
@@ -178,7 +186,7 @@ class BackupRestorer:
     def write(self, definitions: DefinitionRestorer, *, replaces_definitions: bool) -> RestoreTally:
         """Mark the target as unfinished, write the `definitions` and all keys, and print and return their counts."""
         writer = KeyWriter(self._inspector, replaces=self._replaces)
-        self._primaries.execute_for_key(MARKER_KEY, "SET", MARKER_KEY, self._marker)
+        self._primaries.execute_for_key(MARKER_KEY, "SET", MARKER_KEY, os.fsencode(self._source.fingerprint))
         for text in definitions.install_libraries(replaces=replaces_definitions):
             if not self._skips_unsupported:
                 raise AdminError(f"the target has refused {text}. Pass --skip-unsupported to accept that")
@@ -226,6 +234,11 @@ class BackupRestorer:
                     f"lost keys, or a client has deleted them. {advice}"
                 )
         return found.total(), expected.total()
+
+
+def read_marker(primaries: Primaries) -> str:
+    """Return the fingerprint of the unfinished restore into `primaries`, or "". Raises: AdminError."""
+    return os.fsdecode(primaries.execute_for_key(MARKER_KEY, "GET", MARKER_KEY) or b"")
 
 
 def _count_keys(primaries: Primaries) -> Counter[int]:

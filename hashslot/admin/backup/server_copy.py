@@ -2,11 +2,13 @@
 
 A snapshot is restored, the keys that change afterwards are copied again, and new snapshots of both sides are compared.
 Until they are equal and the source is quiet, the target has `MARKER_KEY`, and holds nothing but this copy. So any
-disturbance has one remedy, also a failover, a FLUSHALL or a repeated command: the copy is emptied, and begins again.
+disturbance has one remedy, also a failover, a FLUSHALL or a repeated command: the copy is emptied, and begins again,
+unless `copy_origin.py` forbids that.
 """
 
 from __future__ import annotations
 
+import re
 import tempfile
 import time
 from collections.abc import Callable, Iterator
@@ -16,13 +18,14 @@ from pathlib import Path
 from msgspec import Struct
 
 from hashslot.admin import display
-from hashslot.admin.backup.changes import ChangedKeys, DatabaseReplaced
+from hashslot.admin.backup.changes import ChangedKeys
 from hashslot.admin.backup.comparison import find_differences, find_unmatched, iter_digests
+from hashslot.admin.backup.copy_origin import decode_origin, read_origin
 from hashslot.admin.backup.definitions import DefinitionRestorer
 from hashslot.admin.backup.download import ReplicationRefused
 from hashslot.admin.backup.follower import Follower, delete_keys, read_keys
-from hashslot.admin.backup.restore import BackupRestorer
-from hashslot.admin.backup.selection import KeyName, KeySelection, NameSurvey, format_name
+from hashslot.admin.backup.restore import BackupRestorer, read_marker
+from hashslot.admin.backup.selection import KeyName, KeySelection, NameSurvey, format_name, iter_names
 from hashslot.admin.backup.snapshots import take_snapshot
 from hashslot.admin.backup.source import RestoreSource
 from hashslot.admin.byte_progress import ignore_progress
@@ -30,14 +33,15 @@ from hashslot.admin.connection import AdminError
 from hashslot.admin.primaries import Primaries, connect_to_primaries
 from hashslot.admin.restoring.copies import read_run_ids, require_same_primaries, wait_for_copies
 from hashslot.admin.restoring.inspector import KeyInspector
+from hashslot.admin.restoring.tally import KeyExamples
 from hashslot.admin.restoring.writer import KeyWriter
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import parse_info_fields
 from hashslot.formats.host_port import HostPort
+from hashslot.formats.sentences import end_sentence
 from hashslot.health.restore_marker import MARKER_KEY
 from hashslot.node.persistence.raw_values import KeyBatch, list_batch_records
 
-_FINGERPRINT = "an equal copy of a server"
 _ROUND_S = 0.05
 _REPORT_INTERVAL_S = 5.0
 _QUIET_S = 1.0
@@ -47,8 +51,12 @@ _FAILURES_MAX = 3
 """The attempts that may fail in a row before they have caught up."""
 
 
-class SourceNotQuiet(AdminError):
-    """The source has been written to during the comparison."""
+class CopyRefused(AdminError):
+    """Going on would destroy data, so the user must act first."""
+
+
+class StillWritten(CopyRefused):
+    """A client has written to one side, so the copy cannot be finished yet."""
 
 
 class CopyOptions(Struct, frozen=True, kw_only=True):
@@ -60,7 +68,7 @@ class CopyOptions(Struct, frozen=True, kw_only=True):
     follows: bool
     confirm: Callable[[], bool]
     should_finish: Callable[[], bool]
-    on_not_quiet: Callable[[SourceNotQuiet], None]
+    on_not_quiet: Callable[[StillWritten], None]
     """Raises its argument, or returns to go on following."""
 
 
@@ -123,8 +131,6 @@ class ServerCopy:
     def __init__(self, source: ServerSide, target: ServerSide, options: CopyOptions, scratch: Path) -> None:
         self.source, self.target, self.options, self._scratch = source, target, options, scratch
         self.has_written = False
-        self.may_be_empty = False
-        """Whether the source has been seen to flush its data, and has not merely lost it."""
         self.failures = 0
 
     def run(self) -> None:
@@ -145,13 +151,12 @@ class ServerCopy:
                     return
             except AdminError as error:
                 self.failures += attempt is not None
-                is_final = isinstance(error, SourceNotQuiet) or self.failures > _FAILURES_MAX
+                is_final = isinstance(error, CopyRefused) or self.failures > _FAILURES_MAX
                 if is_final or not (self.options.follows and self.has_written):
                     raise
-                self.may_be_empty |= isinstance(error, DatabaseReplaced)
                 if attempt is not None or str(error) != last_notice:
                     last_notice = str(error)
-                    display.print_line(f"Starting again as soon as both sides are ready, because {error}.")
+                    display.print_line(f"Starting again as soon as both sides are ready, because {_drop_advice(error)}")
                 time.sleep(_RETRY_S)
 
 
@@ -173,13 +178,13 @@ class _Attempt:
                 self._follow()
             try:
                 return self._finish(definitions)
-            except SourceNotQuiet as error:
+            except StillWritten as error:
                 self._options.on_not_quiet(error)
 
     def _take_source_snapshot(self, changes: ChangedKeys | None = None) -> RestoreSource:
         """Return the selected data of the source."""
         snapshot = self._copy.source.take_snapshot(self._source, self._scratch, changes)
-        snapshot.selection, snapshot.fingerprint = self._options.selection, _FINGERPRINT
+        snapshot.selection = self._options.selection
         return snapshot
 
     def _write_first_copy(self) -> DefinitionRestorer | None:
@@ -188,13 +193,21 @@ class _Attempt:
         if set(filter(None, read_run_ids(self._source).values())) & set(read_run_ids(self._target).values()):
             raise AdminError("the source and the target are the same. Give the target first, and then the source")
         snapshot = self._take_source_snapshot(self._changes)
+        origin, marker = read_origin(self._source, options.selection.description), read_marker(self._target)
+        if earlier := decode_origin(marker):
+            if not origin.continues(earlier):
+                raise CopyRefused(
+                    "the target has an unfinished copy with other rules or of another server, or the source has restarted "
+                    "and may have lost data. To give up that copy, run FLUSHALL on the target's primaries, and repeat this"
+                )
+            snapshot.fingerprint = marker
+        else:
+            snapshot.fingerprint = origin.encode()
         restorer = BackupRestorer(snapshot, self._target, "refuse", options.skips_unsupported)
         definitions = restorer.check(allows_incomplete=options.allows_incomplete)
         if copy.source.refusal:
             display.print_line("The source refuses replication, so it is read with SCAN and DUMP, without search indexes.")
         if restorer.is_resuming:
-            if not snapshot.key_count and not copy.may_be_empty:
-                raise AdminError("the source is empty, so the unfinished copy may be the only one, and is kept")
             display.print_line("The target's keys are deleted first, and copied again.")
         if not copy.has_written and not options.confirm():
             return None
@@ -204,17 +217,15 @@ class _Attempt:
             for owner in sorted(self._target.list_owners(), key=lambda each: each is self._target.find_owner(MARKER_KEY)):
                 owner.execute("FLUSHALL")
             definitions = DefinitionRestorer(snapshot, self._target)
+        snapshot.fingerprint = origin.encode()
         restorer.write(definitions, replaces_definitions=True)
-        copy.may_be_empty = not snapshot.key_count
         _remove_files(snapshot)
         return definitions
 
     def _catch_up(self, *, is_paced: bool) -> None:
         """Copy the changed keys. Raises: AdminError if the target cannot take one."""
         self._follower.catch_up(is_paced=is_paced)
-        refused = self._follower.writer.tally.refused
-        if refused.count and not self._options.skips_unsupported:
-            raise AdminError(f"the target cannot take {refused.examples[0]}")
+        self._require_supported(self._follower.writer.tally.refused)
 
     def _follow(self) -> None:
         """Copy the changed keys and show the lag, until the user asks to finish."""
@@ -271,23 +282,29 @@ class _Attempt:
             self._require_quiet(quiet_since_s)
         if not (differing := self._compare(snapshot)):
             return 0
-        names, writer = NameSurvey(snapshot.selection), KeyWriter(self._inspector)
-        delete_keys(self._target, differing)
-        writer.write_all(_select(batch, differing) for batch in names.watch(snapshot.read_all(ignore_progress)))
+        names, refused, own_keys = NameSurvey(snapshot.selection), KeyExamples(), set(differing)
+        for batch in names.watch(snapshot.read_all(ignore_progress)):
+            own_keys.difference_update(iter_names(records := _select(batch, differing)))
+            self._inspector.prepare(records, refused)
         names.require_unique_names(lambda: snapshot.read_all(ignore_progress))
-        refused = writer.tally.refused
-        if refused.count and not self._options.skips_unsupported:
-            raise AdminError(f"the target cannot take {refused.examples[0]}")
+        self._require_supported(refused)
         if len(differing) == refused.count:
             return refused.count
         if quiet_since_s is None:
-            raise SourceNotQuiet(f"{len(differing):,} keys have changed meanwhile, such as {format_name(min(differing))}")
-        display.print_line(
-            f"{len(differing):,} keys differed, such as {format_name(min(differing))}, and were copied again."
-        )
+            raise StillWritten(f"{_describe_keys(differing)} have changed meanwhile")
+        if own_keys:
+            raise StillWritten(f"only the target has {_describe_keys(own_keys)}. Save and delete what a client wrote there")
+        delete_keys(self._target, differing)
+        KeyWriter(self._inspector).write_all(_select(batch, differing) for batch in snapshot.read_batches(ignore_progress))
+        display.print_line(f"The sides differed in {_describe_keys(differing)}, which now have the source's values.")
         if len(differing := self._compare(snapshot)) > refused.count:
-            raise AdminError(f"{format_name(min(differing))} differs on the target. Does another client write there?")
+            raise StillWritten(f"the target has changed again, in {_describe_keys(differing)}")
         return refused.count
+
+    def _require_supported(self, refused: KeyExamples) -> None:
+        """Raise AdminError if the target has `refused` keys, unless those may be left out."""
+        if refused.count and not self._options.skips_unsupported:
+            raise AdminError(f"the target cannot take {refused.examples[0]}")
 
     def _compare(self, snapshot: RestoreSource) -> set[KeyName]:
         """Return the keys that differ between the source's `snapshot` and the target."""
@@ -302,15 +319,25 @@ class _Attempt:
         return max(self._inspector.latest_now_ms, self._source_clock.latest_now_ms)
 
     def _require_quiet(self, since_s: float) -> None:
-        """Raise SourceNotQuiet if the source has changed since the monotonic time `since_s`, other than by expiry."""
+        """Raise StillWritten if the source has changed since the monotonic time `since_s`, other than by expiry."""
         deleted, selection = self._follower.take_changes(), self._options.selection
         written_s, name = self._changes.last_write
         if written_s >= since_s:
-            raise SourceNotQuiet(f"the source is still being written to, as at {format_name(name)}")
+            raise StillWritten(f"the source is still being written to, as at {format_name(name)}")
         records = read_keys(self._target, [selection.rename(*each) for each in deleted])
         records += [selection.rename_record(record) for record in read_keys(self._source, deleted)]
         if differing := find_unmatched(iter_digests(records, self._now_ms)):
-            raise SourceNotQuiet(f"the source is still being written to, as at {format_name(min(differing))}")
+            raise StillWritten(f"the source is still being written to, as at {format_name(min(differing))}")
+
+
+def _describe_keys(names: set[KeyName]) -> str:
+    """Return the number of `names`, with an example."""
+    return f"{len(names):,} keys (such as {format_name(min(names))})"
+
+
+def _drop_advice(error: AdminError) -> str:
+    """Return the first sentence of `error`, without what the user should do, because the command does that itself."""
+    return end_sentence(re.split(r"\. [A-Z]|; run `", str(error))[0])
 
 
 def _select(batch: KeyBatch, names: set[KeyName]) -> KeyBatch:

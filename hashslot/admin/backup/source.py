@@ -90,7 +90,11 @@ def open_files(paths: Sequence[Path], until_s: int | None, scratch: Path) -> Res
         if not is_backup and all(find_aof_directories([path]) for path in paths):
             return _replay_aofs(find_aof_directories(paths), until_s, scratch)
         if until_s is not None:
-            raise AdminError("--until needs the directory of a cluster that keeps its data, or those of its nodes' AOFs")
+            stray = next((path for path in paths if not find_aof_directories([path])), paths[0])
+            raise AdminError(
+                f"--until needs the directory of a cluster that keeps its data, or those of its nodes, but {stray} has no "
+                "AOF. If the shell has expanded a pattern, put that in quotes"
+            )
         return open_rdb_files(paths)
     except OSError as error:
         raise AdminError(f"{error.filename or paths[0]} cannot be read: {error.strerror or error}") from None
@@ -157,8 +161,9 @@ def _replay_aofs(directories: Sequence[Path], until_s: int | None, scratch: Path
         files.append(ShardFile(paths[shard.files], slots_to_ranges(slotmap.bits_to_slots(shard.slots))))
         shared_slots |= seen_slots & shard.slots
         seen_slots |= shard.slots
-    fingerprint = hashlib.sha256(repr((directories, until_s)).encode()).hexdigest()
-    source = RestoreSource(files, fingerprint, "" if until_s is None else format_time(until_s), is_whole=True)
+    fingerprint = hashlib.sha256(repr(directories).encode()).hexdigest()
+    time = "" if until_s is None else format_time(until_s)
+    source = RestoreSource(files, f"--until {time} {fingerprint}" if time else fingerprint, time, is_whole=True)
     source.shared_slots = set(slotmap.bits_to_slots(shared_slots))
     return source
 

@@ -143,6 +143,10 @@ def test_deleted_keys_return_to_their_own_cluster_and_a_stopped_node_is_only_rea
     run("restore", server.address, directory, "--until", moment, "--match", "orders:*", "--existing", "replace", "--yes")
     assert read_all(server) == {b"orders:1": (-1, b"1"), b"orders:2": (-1, b"2"), b"new": (-1, b"4")}
     state, target = read_all(server), single()
+    target.client.set("hashslot:restore-in-progress", f"--until {moment} 0")
+    later = ("restore", target.address, directory, "--until", pass_second(), "--existing", "replace", "--yes")
+    assert f"Continue it with --until {moment}" in run(*later, status=1).output
+    target.client.flushall()
     nodes.kill(0)
     with max(directory.glob("*/*.incr.aof")).open("ab") as file:
         file.write(b"*3\r\n$3\r\nSET")
@@ -185,3 +189,14 @@ def test_oldest_files_give_way_before_the_disk_is_full(tmp_path, monkeypatch, fr
     monkeypatch.setattr(shutil, "disk_usage", lambda path: usage)
     AofRetention(SimpleNamespace(config=config), AofDirectory(config), bool)._prune(now_s=30)
     assert [each.start_s for each in list_generations(aof)] == [0, 10, 20][2 - kept :]
+
+
+def test_dead_primary_does_not_pass_for_a_successor_whose_files_are_missing(tmp_path):
+    dead = [RoleRecord(0, "a", 1, LOW, node="dead", owners=("dead", "other"))]
+    other = [
+        RoleRecord(ms, "b", 2, HIGH, node="other", owners=(owner, "other")) for ms, owner in ((0, "dead"), (9000, "new"))
+    ]
+    past = ClusterPast([write_node(tmp_path / "dead", dead), write_node(tmp_path / "other", other)])
+    assert len(past.list_shards(9)) == 2
+    with pytest.raises(AdminError, match="lack the data of the primary new"):
+        past.list_shards(10)

@@ -141,12 +141,12 @@ def test_comparison_finds_each_kind_of_difference(single, monkeypatch):
     source.client.xadd("group", {"n": 1})
 
     def steps():
-        changes = target.client.pipeline().set("value", 2).delete("type", "missing").rpush("type", 1).set("extra", 1)
+        changes = target.client.pipeline().set("value", 2).delete("type", "missing").rpush("type", 1)
         changes.expire("expiry", 9000).zadd("scores", {"a": -2}).hexpire("field TTLs", 9000, "f")
         changes.lmove("order", "order").xgroup_create("group", "g").execute()
         yield
 
-    assert "9 keys differed" in follow(monkeypatch, steps(), target.address, source.address)
+    assert "differed in 8 keys" in follow(monkeypatch, steps(), target.address, source.address)
     assert read_all(target) == read_all(source)
 
 
@@ -178,7 +178,7 @@ def test_expiry_during_the_comparison_is_no_write(single, monkeypatch):
     assert COMPLETE in follow(monkeypatch, steps(), target.address, source.address)
 
 
-def test_repeat_after_an_interruption_keeps_the_copy_of_a_source_that_is_empty(single, monkeypatch):
+def test_repeat_after_an_interruption_replaces_only_a_copy_of_the_same_source_and_rules(single, monkeypatch):
     source, target = single(), single()
     source.client.mset({"a": 1, "b": 2})
 
@@ -186,13 +186,43 @@ def test_repeat_after_an_interruption_keeps_the_copy_of_a_source_that_is_empty(s
         yield
         raise KeyboardInterrupt
 
-    assert "the same command continues it" in follow(monkeypatch, steps(), target.address, source.address, status=130)
-    assert "source is empty" in run("restore", target.address, single().address, "--yes", status=1).output
+    assert "the same command makes it again" in follow(monkeypatch, steps(), target.address, source.address, status=130)
+    for other in ((single().address,), (source.address, "--match", "b")):
+        assert "To give up that copy" in run("restore", target.address, *other, "--yes", status=1).output
     assert "are the same" in run("restore", target.address, target.address, "--yes", status=1).output
     assert target.client.get("a") == b"1"
     source.client.delete("a")
     assert COMPLETE in follow(monkeypatch, iter(()), target.address, source.address)
     assert read_all(target) == read_all(source)
+
+
+def test_copy_is_kept_if_the_source_restarts_with_less_data(single, monkeypatch):
+    source, target = single("redis8", "--save", ""), single()
+    source.client.set("saved", 1)
+    source.client.save()
+
+    def steps():
+        source.client.set("lost in the crash", 1)
+        yield
+        source.kill()
+        single("redis8", "--dir", str(source.directory), port=source.port)
+        yield
+
+    assert "may have lost data" in follow(monkeypatch, steps(), target.address, source.address, status=1)
+    assert target.client.exists("lost in the crash")
+
+
+def test_key_that_only_the_target_has_is_named_and_kept(single, monkeypatch):
+    source, target = single(), single()
+
+    def steps():
+        target.client.set("order", "paid")
+        yield
+
+    assert "only the target has 1 keys (such as 'order')" in follow(
+        monkeypatch, steps(), target.address, source.address, status=1
+    )
+    assert target.client.get("order") == b"paid"
 
 
 def test_target_with_its_own_keys_is_only_added_to(single):
