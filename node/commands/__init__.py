@@ -14,7 +14,7 @@ from hashslot.node.commands.cluster import discarded, scan, slot_stats, trimslot
 from hashslot.node.commands.connection import commands as connection_commands
 from hashslot.node.commands.connection import maint_notifications
 from hashslot.node.commands.generic import commands as generic_commands
-from hashslot.node.commands.generic import expiry, listing, migrate, objects, sorting, transfer
+from hashslot.node.commands.generic import dumps, expiry, listing, migrate, objects, sorting, transfer
 from hashslot.node.commands.geo import commands as geo_commands
 from hashslot.node.commands.geo import search as geo_search
 from hashslot.node.commands.hashes import commands as hash_commands
@@ -134,7 +134,9 @@ GROUPS = [
     sorting.group,
     expiry.group,
     transfer.group,
+    dumps.group,
     migrate.group,
+    dumps.server_group,
     transfer.server_group,
     objects.group,
     connection_commands.group,

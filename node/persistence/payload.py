@@ -117,6 +117,12 @@ def fallback_rdb_version(tag: int) -> int | None:
     return RDB_VERSION_OLDEST_WRITTEN if min_rdb_version(tag) > RDB_VERSION_OLDEST_WRITTEN else None
 
 
+def is_portable(payload: bytes, value: object) -> bool:
+    """Return whether Redis 7.0, and therefore any replica, gets all of `value` from `payload`, its dump."""
+    version = max(payload[-_FOOTER_BYTES], VERSION_BY_TAG[payload[0]])
+    return version <= RDB_VERSION_OLDEST_WRITTEN and not payload[1 - _FOOTER_BYTES] and type(value) is not Stream
+
+
 def downgrade_payload(payload: bytes, value: object, options: SaveOptions = DEFAULT_OPTIONS) -> bytes:
     """Return `payload`, the dump of `value`, in a form that Redis 7.0 and therefore any replica can read.
 

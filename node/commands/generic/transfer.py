@@ -1,23 +1,15 @@
-"""COPY and MOVE, which transfer a key within a server, and DUMP and RESTORE, which transfer it between servers."""
+"""COPY and MOVE, which transfer a key within a server, and RESTORE-CHUNK, which receives one from another in parts."""
 
 from __future__ import annotations
-
-from typing import Any
 
 from hashslot.node.base.version import NOT_IN_REDIS
 from hashslot.node.binary.errors import PayloadError
 from hashslot.node.commands.arguments import parse_int32, parse_integer
-from hashslot.node.commands.common import build_save_options, get_database, get_expiry_delete_command, store_value
-from hashslot.node.engine.emulation import get_client_version
-from hashslot.node.keyspace.database import Value
-from hashslot.node.persistence.payload import BAD_DATA, build_field_expiry_requests, downgrade_payload, dump_key
-from hashslot.node.persistence.payload import restore as restore_value
+from hashslot.node.commands.common import get_database, store_value
 from hashslot.node.protocol import errors
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import (
     KEY_ACCESS_UPDATE,
-    KEY_OVERWRITE,
-    KEY_READ,
     KEY_UPDATE,
     Args,
     CommandGroup,
@@ -26,15 +18,12 @@ from hashslot.node.protocol.registry import (
 )
 from hashslot.node.protocol.resp import OK, Reply
 from hashslot.node.state.context import Context
-from hashslot.node.text.numbers import LLONG_MAX
-from hashslot.node.types import copy_value, get_encoding, get_read_command
+from hashslot.node.types import copy_value, get_encoding
 from hashslot.node.types.string import STRING_TYPES, get_length, to_buffer
 
 group = CommandGroup("generic")
 server_group = CommandGroup("server")
-"""Redis puts RESTORE-ASKING in the server group."""
 
-BUSY_KEY = "BUSYKEY Target key name already exists."
 SAME_OBJECT = "ERR source and destination objects are the same"
 
 
@@ -126,171 +115,6 @@ def copy(ctx: Context, args: Args) -> Reply:
         ctx.notify_overwritten(args[2], overwritten, value)
     ctx.select_slot(source, slot)
     return int(is_copied)
-
-
-# DUMP payloads --------------------------------------------------------------------------------------------------------
-
-
-@group.command(
-    "DUMP key",
-    arity=2,
-    flags=Flag.READONLY,
-    since="2.6.0",
-    summary="Serializes a value into a payload that RESTORE can read.",
-    complexity="O(1) to find the key, O(N*M) to write N items of M bytes each: for a short string O(1)+O(1*M), so O(1).",
-    keys=KEY_READ,
-    hints=("nondeterministic_output",),
-)
-def dump(ctx: Context, args: Args) -> Reply:
-    """Handle DUMP: reply with a key's value serialized for RESTORE, or nil if the key does not exist."""
-    return None if ctx.read_class(args[1]) is None else dump_key(ctx.database, args[1], build_save_options(ctx.config))
-
-
-@group.command(
-    "RESTORE key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]",
-    arity=-4,
-    flags=Flag.WRITE | Flag.DENYOOM,
-    since="2.6.0",
-    summary="Creates a key from a DUMP payload.",
-    complexity=(
-        "O(1) to make the key, O(N*M) to read N items of M bytes each: for a short string O(1)+O(1*M), so O(1). "
-        "O(N*M*log(N)) for a sorted set, where each insertion is O(log(N))."
-    ),
-    keys=KEY_OVERWRITE,
-    acl=(
-        "dangerous",
-        "keyspace",
-    ),
-    history=(
-        ("3.0.0", "Takes `REPLACE`."),
-        ("5.0.0", "Takes `ABSTTL`."),
-        ("5.0.0", "Takes `IDLETIME` and `FREQ`."),
-    ),
-)
-def restore(ctx: Context, args: Args) -> Reply:
-    """Handle RESTORE: create a key from a DUMP payload. Fails if the key exists, unless REPLACE is given."""
-    return _restore_key(ctx, args, is_emulated=get_client_version(ctx) is not None)
-
-
-def _restore_key(ctx: Context, args: Args, *, is_emulated: bool) -> Reply:
-    """Run the RESTORE request `args`. If `is_emulated`, accept only a value that the emulated server can hold."""
-    key = args[1]
-    options = _parse_restore_options(args)
-    overwritten = ctx.peek(key)
-    if not options["replace"] and overwritten is not None:
-        raise CommandError(BUSY_KEY)
-    ttl_ms = parse_integer(args[2])
-    if ttl_ms < 0:
-        raise CommandError("ERR Invalid TTL value, must be >= 0")
-    expiry_ms = ttl_ms if options["absttl"] or not ttl_ms else ttl_ms + ctx.now_ms
-    if expiry_ms > LLONG_MAX:
-        raise CommandError("ERR invalid expire time in 'restore' command")
-    value = _decode_payload(ctx, args[3])
-    if is_emulated:
-        _check_emulated_type(ctx, value)
-    replaced = options["replace"] and ctx.delete(key)
-    if expiry_ms and ctx.is_already_expired(expiry_ms):
-        if replaced:
-            ctx.modified("del", key)
-            ctx.propagate(get_expiry_delete_command(ctx), key)
-        return OK
-    store_value(ctx, key, value, expiry_ms or None)
-    idle, frequency = options["idletime"], options["freq"]
-    if idle is not None or frequency is not None:
-        ctx.node.key_access.restore_access(ctx.database, key, None if idle is None else idle * 1000, frequency)
-    ctx.modified("restore", key)
-    ctx.notify_overwritten(key, overwritten, value)
-    if ctx.is_propagating:
-        _propagate_restore(ctx, args, value, expiry_ms, absolute=options["absttl"] or not expiry_ms)
-    get_encoding(value, ctx.config)  # This chooses the encoding, which must not depend on later changes of the limits.
-    return OK
-
-
-def _decode_payload(ctx: Context, payload: bytes) -> Value:
-    """Return the value in a DUMP `payload`.
-
-    Raises: CommandError if the payload is invalid.
-    """
-    config = ctx.config
-    relaxed, verify = config.rdb_version_check == "relaxed", not ctx.debug.skip_checksum_validation
-    try:
-        return restore_value(payload, config.proto_max_bulk_len, relaxed, verify=verify, limits=config)
-    except PayloadError as error:
-        raise CommandError(f"ERR {error}") from None
-
-
-def _check_emulated_type(ctx: Context, value: Value) -> None:
-    """Raise CommandError if the emulated server version lacks the commands that read `value`."""
-    name = get_read_command(value)
-    command = ctx.node.commands.find_by_full_name(name)
-    if command is not None and ctx.node.commands.describe(command) is None:
-        raise CommandError(f"ERR {BAD_DATA}: the emulated version has no {name.decode()} to read this value")
-
-
-def _propagate_restore(ctx: Context, args: Args, value: Value, expiry_ms: int, *, absolute: bool) -> None:
-    """Propagate the RESTORE request `args`, which created `value`, to replicas and the AOF with an absolute expiry time.
-
-    The request's TTL argument is replaced by the Unix time `expiry_ms`, unless `absolute` says that it is already
-    absolute or 0. The payload may come from a newer server, so it is converted to a format that every replica can read.
-    The expiry times of any hash fields follow as HPEXPIREAT.
-    """
-    payload = downgrade_payload(args[3], value, build_save_options(ctx.config))
-    if absolute:
-        ctx.propagate(b"RESTORE", *args[1:3], payload, *args[4:])
-    else:
-        ctx.propagate(b"RESTORE", args[1], expiry_ms, payload, *args[4:], b"ABSTTL")
-    for request in build_field_expiry_requests(args[1], value):
-        ctx.propagate(*request)
-
-
-def _parse_restore_options(args: Args) -> dict[str, Any]:
-    """Parse RESTORE's options into a dict with the keys `replace`, `absttl`, `idletime` and `freq`."""
-    options: dict[str, Any] = {"replace": False, "absttl": False, "idletime": None, "freq": None}
-    index = 4
-    while index < len(args):
-        option = args[index].lower().decode("latin-1")
-        if option in ("replace", "absttl"):
-            options[option] = True
-        elif option == "idletime" and index + 1 < len(args) and options["freq"] is None:
-            index += 1
-            options[option] = parse_integer(args[index])
-            if options[option] < 0:
-                raise CommandError("ERR Invalid IDLETIME value, must be >= 0")
-        elif option == "freq" and index + 1 < len(args) and options["idletime"] is None:
-            index += 1
-            options[option] = parse_integer(args[index])
-            if not 0 <= options[option] <= 255:
-                raise CommandError("ERR Invalid FREQ value, must be >= 0 and <= 255")
-        else:
-            raise CommandError(errors.SYNTAX)
-        index += 1
-    return options
-
-
-@server_group.command(
-    "RESTORE-ASKING key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]",
-    arity=-4,
-    flags=Flag.WRITE | Flag.DENYOOM | Flag.ASKING,
-    since="3.0.0",
-    summary="Works like RESTORE, but also in a slot that is being imported. MIGRATE sends it.",
-    complexity=(
-        "O(1) to make the key, O(N*M) to read N items of M bytes each: for a short string O(1)+O(1*M), so O(1). "
-        "O(N*M*log(N)) for a sorted set, where each insertion is O(log(N))."
-    ),
-    keys=KEY_OVERWRITE,
-    acl=(
-        "dangerous",
-        "keyspace",
-    ),
-    history=(
-        ("3.0.0", "Takes `REPLACE`."),
-        ("5.0.0", "Takes `ABSTTL`."),
-        ("5.0.0", "Takes `IDLETIME` and `FREQ`."),
-    ),
-)
-def restore_asking(ctx: Context, args: Args) -> Reply:
-    """Handle RESTORE-ASKING, which MIGRATE sends: like RESTORE, but also allowed in a slot that is being imported."""
-    return _restore_key(ctx, args, is_emulated=False)  # Any key that the cluster holds must be able to move.
 
 
 @server_group.command(
