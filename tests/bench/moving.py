@@ -1,6 +1,6 @@
 """The time of `hashslot cluster restore --follow` from Redis 8.8 into a kept cluster, beside `backup` and `restore`.
 
-    python -m tests.bench.moving [--keys 2000000] [--only-strings] [--large-mb 0]
+    python -m tests.bench.moving [--keys 2000000] [--only-strings] [--large-mb 0] [--without-backup]
 
 Half the keys are strings of 32 bytes, of which a fifth have a TTL. The others are hashes, lists, sets and sorted sets of
 three elements. Throughout, a client makes 5,000 writes per second to random keys. --large-mb adds a string, a list and a
@@ -32,7 +32,7 @@ from tests.support.processes.up import UpProcess
 _CLUSTER_COMMAND = [sys.executable, "-m", "hashslot", "cluster"]
 _RULES = ["--tag", "user:{*}:*"]
 _WRITES_PER_S, _BATCH = 5000, 50
-_LAG_REPORTS = 4
+_LAG_REPORTS, _LAG_REPORTS_MAX = 4, 24
 
 
 def build_write(number: int, only_strings: bool) -> list[bytes]:
@@ -82,10 +82,10 @@ def follow(target: str, source: str, writer: multiprocessing.Process) -> dict[st
         lines, usage = iter(process.stdout.readline, ""), psutil.Process(process.pid)
         next(line for line in lines if "keys restored" in line)
         results = {"first copy, s": time.monotonic() - started_s}
-        next(line for line in lines if "To finish" in line)
-        results["catching up, s"] = time.monotonic() - started_s - results["first copy, s"]
         lags = (float(match[1]) for line in lines if (match := re.search(r"lag is up to ([\d.]+)", line)))
-        results["highest lag afterwards, s"] = max(itertools.islice(lags, 1, 1 + _LAG_REPORTS))
+        next((lag for lag in itertools.islice(lags, _LAG_REPORTS_MAX) if lag < 1), None)
+        results["until a report of a lag below 1 s, s"] = time.monotonic() - started_s - results["first copy, s"]
+        results["highest lag in the next 20 s, s"] = max(itertools.islice(lags, _LAG_REPORTS))
         writer.terminate()
         writer.join()
         started_s = time.monotonic()
@@ -97,20 +97,22 @@ def follow(target: str, source: str, writer: multiprocessing.Process) -> dict[st
     return results
 
 
+def time_backup_and_restore(source: str, directory: str) -> float:
+    with UpProcess("--dir", str(Path(directory, "first"))) as cluster:
+        started_s, backup = time.monotonic(), f"{directory}/backup"
+        for step in (["backup", source, backup], ["restore", f"127.0.0.1:{cluster.port}", backup, *_RULES, "-y"]):
+            subprocess.run([*_CLUSTER_COMMAND, *step], check=True, stdout=subprocess.DEVNULL)
+        return time.monotonic() - started_s
+
+
 def measure(options: argparse.Namespace) -> ResultTable:
     with tempfile.TemporaryDirectory() as directory, start("redis8", directory, "--repl-diskless-sync-delay", "0") as source:
         load(source.port, options)
         results = {"memory of the source, MB": source.info("memory")["used_memory"] / 1e6}
         writer = multiprocessing.Process(target=keep_writing, args=(source.port, options), daemon=True)
         writer.start()
-        with UpProcess("--dir", str(Path(directory, "first"))) as cluster:
-            started_s, backup = time.monotonic(), f"{directory}/backup"
-            for step in (
-                ["backup", source.address, backup],
-                ["restore", f"127.0.0.1:{cluster.port}", backup, *_RULES, "-y"],
-            ):
-                subprocess.run([*_CLUSTER_COMMAND, *step], check=True, stdout=subprocess.DEVNULL)
-            results["`backup` and `restore`, s"] = time.monotonic() - started_s
+        if not options.without_backup:
+            results["`backup` and `restore`, s"] = time_backup_and_restore(source.address, directory)
         with UpProcess("--dir", str(Path(directory, "second"))) as cluster:
             results |= follow(f"127.0.0.1:{cluster.port}", source.address, writer)
     return ResultTable(
@@ -123,6 +125,7 @@ def main() -> None:
     parser.add_argument("--keys", type=int, default=2_000_000)
     parser.add_argument("--only-strings", action="store_true")
     parser.add_argument("--large-mb", type=int, default=0)
+    parser.add_argument("--without-backup", action="store_true")
     print(measure(parser.parse_args()).to_markdown())
 
 

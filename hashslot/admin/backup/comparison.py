@@ -31,7 +31,7 @@ from hashslot.node.types.list import List
 from hashslot.node.types.set import Set
 from hashslot.node.types.zset import ZSet
 
-_BUCKETS_MAX = 1 << 22
+_BUCKETS_MAX = 1 << 21
 _LOSSLESS = SaveOptions(compress=False, version=RDB_VERSION_FIELD_EXPIRY)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
+from typing import cast
 
 from hashslot.admin.backup.changes import ChangedKeys
 from hashslot.admin.backup.dumps import KEYS_PER_ROUND_TRIP, dump_keys
@@ -15,11 +16,12 @@ from hashslot.admin.databases import has_database
 from hashslot.admin.primaries import Primaries
 from hashslot.admin.restoring.inspector import KeyInspector
 from hashslot.admin.restoring.writer import KeyWriter
-from hashslot.node.persistence.raw_values import KeyBatch
+from hashslot.node.persistence.raw_values import KeyBatch, RawValue
 from hashslot.node.persistence.records import KeyRecord
 
 _DUMP_BYTES_PER_S = 20_000_000
 """The pace at which one key is copied again. DUMP blocks the source, and this leaves it about nine tenths of its time."""
+_PACED_BYTES = 100_000
 _EXPIRY_MARGIN_MS = 2000
 
 
@@ -76,7 +78,8 @@ class Follower:
             lasting = {record.key for record in records if record.expire_ms is None or record.expire_ms > soon_ms}
             delete_keys(self._inspector.primaries, [self._selection.rename(database, key) for key in set(keys) - lasting])
             for record in records:
-                self._next_copy_s[database, record.key] = now_s + record.value.size / _DUMP_BYTES_PER_S  # type: ignore[attr-defined]
+                if (size := cast("RawValue", record.value).size) > _PACED_BYTES:
+                    self._next_copy_s[database, record.key] = now_s + size / _DUMP_BYTES_PER_S
             yield from self._selection.apply([[*records]])
 
 

@@ -230,6 +230,7 @@ class _Attempt:
     def _follow(self) -> None:
         """Copy the changed keys and show the lag, until the user asks to finish."""
         follower, report_s, lag_s = self._follower, 0.0, 0.0
+        display.print_line("Copying the keys that have changed meanwhile.")
         self._catch_up(is_paced=True)
         self._copy.failures = 0
         while not self._options.should_finish():
