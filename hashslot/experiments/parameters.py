@@ -46,7 +46,7 @@ _PARAMETERS: dict[str, tuple[Any, str]] = {
     "replica_reads": (0.0, "fraction of the reads that go to replicas"),
     "log": ("", "a MONITOR log to replay, instead of generated requests"),
     "speed": (1.0, "multiple of the log's own pace"),
-    "rdb": ("", "an RDB file to load before the log"),
+    "rdb": ("", "an RDB file or a backup to load before the log"),
     "tag": ("", "hash tag rules for the log's keys, separated by spaces"),
     "writes": (SIMULATOR_DEFAULTS["writes"], "checked writes per second and shard"),
     "wait": (0, "replicas that a checked write waits for with WAIT"),

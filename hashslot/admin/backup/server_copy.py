@@ -82,7 +82,7 @@ class ServerSide:
 
     @contextmanager
     def connect(self) -> Iterator[Primaries]:
-        """Connect through the first known node that answers, unless that is a standalone replica. Raises: AdminError."""
+        """Connect through the first known node that answers and can serve all keys. Raises: AdminError."""
         errors = []
         for host in self._hosts:
             with ExitStack() as stack:

@@ -291,7 +291,10 @@ def _choose_remedy(run: RunResult) -> str:
     if is_repeated and fired.fault not in LASTING_FAULTS:
         return _REPEAT_REMEDY
     if name := run.recording.allowed_error:
-        return f"The block has raised {name}. Handle it in your code, or let the assertions expect an unfinished block."
+        return (
+            f"The block has raised {name}. Handle it in your code, or let the assertions expect an unfinished block.\n"
+            "Writes that belong together need one script, or one hash tag and pipeline(transaction=True)."
+        )
     if run.error and run.error.chains and all(is_explained(causes, [fired.fault]) for causes in run.error.chains):
         return "The client's error has reached the test. Retry or handle it, or expect it with explore(allow=RedisError)."
     remedy = _ERROR_REMEDY

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from hashslot.node.persistence import raw_values
+from hashslot.plan.sources import WorkloadSource
 from tests.hashslot.admin.backup.datasets import LIBRARY, read_all
 from tests.support.admin_tool import run
 
@@ -86,3 +87,8 @@ def test_renamed_destination_of_a_compaction_rule_is_refused(single):
 )
 def test_mistaken_option_names_its_remedy(arguments, message):
     assert message in run("restore", "127.0.0.1:1", *arguments, status=2).output
+
+
+def test_plan_reads_the_directory_of_a_backup(tmp_path, single):
+    source = WorkloadSource(back_up(tmp_path, single(), {"a": 1, "b": 2}))
+    assert sorted(record.key for record in source.read()) == [b"a", b"b"] and source.format == "backup"

@@ -85,6 +85,18 @@ def test_changes_arrive_before_the_comparison(single, cluster, kind, monkeypatch
     assert read_all(*target) == read_expected() and target[2].client.fcall("greet", 0) == b"hello"
 
 
+def test_redis_6_2_is_followed_with_exact_expiry_times(single, monkeypatch):
+    source, target = single("redis-6.2"), single()
+
+    def steps():
+        source.client.set("session", 1, pxat=2**42)
+        source.client.eval("redis.call('RPUSH', 'undeclared', 1)", 0)
+        yield
+        assert read_all(target) == {b"session": (2**42, b"1"), b"undeclared": (-1, [b"1"])}
+
+    assert COMPLETE in follow(monkeypatch, steps(), target.address, source.address)
+
+
 def test_flush_and_failover_of_a_standalone_source_end_in_an_equal_copy(single, monkeypatch):
     source, target = single("redis8"), single()
     replica = single("redis8", "--replicaof", source.host, str(source.port))
