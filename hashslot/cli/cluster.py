@@ -90,7 +90,8 @@ class _LocalCommand(click.Command):
 
         servers = _select_servers(entry, local_directory)
         stored = read_connect_options(servers[0]) if len(servers) == 1 else None
-        if stored is not None and entry.host == "localhost":  # That name may lead to another program, at ::1.
+        # `localhost` may lead to another program, at ::1. With the user's own TLS, the certificate may be for that name.
+        if stored is not None and entry.host == "localhost" and not (entry.tls or params.get("tls")):
             entry = replace(entry, host=next(node.host for node in servers[0].nodes if node.port == entry.port))
         self._callback(entry=entry, stored_options=stored, **params)
 

@@ -125,7 +125,7 @@ def _parse_database_prefix(text: str) -> tuple[int, str]:
 )
 @PLAN_OPTIONS
 @click.argument("entry", metavar="ADDRESS", type=ADDRESS_FOR_WRITES)
-@click.argument("paths", nargs=-1, required=True, metavar="URL|DIR|FILE...")
+@click.argument("paths", nargs=-1, required=True, metavar="URL|DIR|FILE...", type=click.Path())
 def restore(
     connect_options: ConnectOptions,
     entry: HostPort,

@@ -294,6 +294,7 @@ DIRECTORIES = {
     "scale:directory": FileUse(STARTED + "scale --dir {} --shards 2 --dry-run", "data", "A new shard"),
     "restart:directory": FileUse(STARTED + "restart --dir {} --dry-run", "data", "has no replica"),
     "down:directory": FileUse(STARTED + "down --dir {} && ! hashslot status $PORT", "data", "Stopped"),
+    "cluster check:local_directory": FileUse(STARTED + "cluster check --dir {}", "data", "16,384"),
     "cli:directory": FileUse(STARTED + "cli --dir {} PING", "data", "PONG"),
     "cli:cacertdir": FileUse("cli --tls --cert cert --key key --cacertdir {} $TLS_PORT PING", "trusted", "PONG"),
     "cluster info:cacertdir": FileUse(
@@ -302,6 +303,8 @@ DIRECTORIES = {
 }
 OTHER_TEXT = re.compile(
     r".*:(password|user|tags|names|figure)|cluster call:words|cluster reshard:ranges|plan:accept|verify:faults"
+    r"|cluster restore:(patterns|prefixes|until)"
+    r"|cluster (?!check:).*:local_directory"  # All subcommands share the option of `check`.
     r"|up:bind|lab:page|cli:(host|socket_path|sni|name|stdin_tag|pattern|element_delimiter|reply_delimiter)"
 )
 """The arguments that are neither a URL nor a file to read or write."""
