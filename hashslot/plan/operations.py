@@ -7,12 +7,12 @@ between. A script's commands directly follow the request that runs it.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from functools import cache
 
 from msgspec import Struct
 
+from hashslot.formats.command_table import get_command_table
 from hashslot.node.persistence.records import FunctionRecord
-from hashslot.node.protocol.registry import Command, CommandTable
+from hashslot.node.protocol.registry import Command
 from hashslot.plan.records import (
     SCRIPT_CLIENT,
     KeyCount,
@@ -73,17 +73,9 @@ class LoggedOperation(Struct, gc=False):
         return found
 
 
-@cache
-def _get_command_table() -> CommandTable:
-    """Return the table of all commands. Only sources with requests need it, so it is imported here."""
-    from hashslot.node.commands import GROUPS
-
-    return CommandTable(GROUPS)
-
-
 def find_command(args: list[bytes]) -> Command | None:
     """Return the command or subcommand that the request `args` names, or None if the command table lacks it."""
-    command = _get_command_table().find(args[0])
+    command = get_command_table().find(args[0])
     if command is not None and command.subcommands and len(args) > 1:
         return command.subcommands.get(args[1].lower())
     return command
@@ -108,7 +100,7 @@ def group_operations(
                 no_cluster.add_library(record.code)
             yield record
             continue
-        commands = commands or _get_command_table().spellings
+        commands = commands or get_command_table().spellings
         args = record.args
         command = commands.get(args[0]) or find_command(args)
         if command is not None and 0 < (index := command.key_index) < len(args):

@@ -8,16 +8,16 @@ from __future__ import annotations
 
 import threading
 import time
-from functools import cache
 from pathlib import Path
 
 from hashslot.admin.backup.download import SnapshotDownload, SnapshotPosition, read_offset
 from hashslot.admin.backup.selection import KeyName, KeySelection
 from hashslot.admin.connection import AdminConnection, AdminError
+from hashslot.formats.command_table import get_command_table
 from hashslot.formats.host_port import HostPort
 from hashslot.node.aof.file_format import read_file_fields
 from hashslot.node.protocol.errors import CommandError, ProtocolError
-from hashslot.node.protocol.registry import Args, CommandTable, Flag
+from hashslot.node.protocol.registry import Args, Flag
 from hashslot.node.replication.recorder import is_script_call
 from hashslot.node.replication.stream_parser import StreamParser
 
@@ -28,17 +28,9 @@ _SMALL_READ_BYTES, _PAUSE_S = 8192, 0.01
 """After a small read, the thread pauses, so that it handles more writes at once."""
 
 
-@cache
-def _get_command_table() -> CommandTable:
-    """Return the table of all commands, which a backup does not need."""
-    from hashslot.node.commands import GROUPS
-
-    return CommandTable(GROUPS)
-
-
 def list_written_keys(database: int, args: Args) -> list[KeyName]:
     """Return the keys that the replicated command `args` may have changed. An unknown one usually names its key first."""
-    command = _get_command_table().find(args[0])
+    command = get_command_table().find(args[0])
     if command is None:
         return [(database, key) for key in args[1:2]]
     if command.subcommands and len(args) > 1:

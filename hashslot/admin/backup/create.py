@@ -8,13 +8,13 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 
 from hashslot.admin import display
 from hashslot.admin.backup.download import SnapshotDownload, SnapshotPosition
 from hashslot.admin.backup.manifest import MANIFEST_NAME, BackupManifest, ShardBackup, encode_manifest
+from hashslot.admin.backup.past import format_time
 from hashslot.admin.backup.shard_file import ShardFile
 from hashslot.admin.backup.snapshots import receive_snapshots
 from hashslot.admin.byte_progress import Advance, show_progress
@@ -74,7 +74,7 @@ class _ShardJob:
             keys=dict(sorted(file.key_counts.items())),
             address=str(self.owner.host),
             server=position.server,
-            snapshot_time=datetime.fromtimestamp(time_s, UTC).strftime("%Y-%m-%dT%H:%M:%SZ"),
+            snapshot_time=format_time(time_s),
             replication_id=position.replication_id,
             replication_offset=position.offset,
         )

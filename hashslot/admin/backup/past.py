@@ -68,7 +68,7 @@ def has_roles(directory: Path) -> bool:
 
 
 class ClusterPast:
-    """What the AOF `directories` of a cluster's nodes can restore."""
+    """Chooses the files of a past second among the AOF `directories` of a cluster's nodes."""
 
     def __init__(self, directories: Sequence[Path]) -> None:
         """Read the nodes' records and manifests. Raises: OSError."""
