@@ -12,7 +12,6 @@ import time
 from abc import ABC, abstractmethod
 from collections import defaultdict, deque
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
-from contextlib import suppress
 from typing import Any, Generic, TypeVar
 
 from msgspec import Struct, field
@@ -78,6 +77,7 @@ class RetryingClient(ABC, Generic[UnitT]):
         self._lanes: dict[Address, _Lane[UnitT]] = defaultdict(_Lane)
         self._retries: list[UnitT] = []
         self._next_refresh_s = 0.0
+        self._asked_for_map: set[Address] = set()
         self._replicas: dict[Address, list[Address]] = {}
         self.replica_share = 0.0
         """The fraction of the reads whose first attempt goes to a replica."""
@@ -209,15 +209,24 @@ class RetryingClient(ABC, Generic[UnitT]):
             self._spawn(self._refresh_slot_map(address))
 
     async def _refresh_slot_map(self, address: Address | None = None) -> None:
-        """Update the slot map with CLUSTER SLOTS from the node at `address`, or from any node. Errors are ignored."""
+        """Update the slot map with CLUSTER SLOTS from the node at `address`, or from any node. Errors are ignored.
+
+        A node gets one such request at a time, so that one that hangs leaves the pool's other connections free.
+        """
         connection = self._pool.get_connection(address or self._pool.get_random_connection().address)
-        if connection.is_busy:  # All its connections are, so it may hang.
+        if connection.is_busy or connection.address in self._asked_for_map:
             return
-        with suppress(NoReplyError, NodeReplyError):
-            for start, end, *nodes in await connection.execute([("CLUSTER", "SLOTS")], self._timeout_s):
-                primary, *replicas = (_parse_node_address(node, connection.address) for node in nodes)
-                self.set_slot_owners({(start, end): primary})
-                self._replicas[primary] = replicas
+        self._asked_for_map.add(connection.address)
+        try:
+            ranges = await connection.execute([("CLUSTER", "SLOTS")], self._timeout_s)
+        except (NoReplyError, NodeReplyError):
+            return
+        finally:
+            self._asked_for_map.remove(connection.address)
+        for start, end, *nodes in ranges:
+            primary, *replicas = (_parse_node_address(node, connection.address) for node in nodes)
+            self.set_slot_owners({(start, end): primary})
+            self._replicas[primary] = replicas
 
 
 def _parse_node_address(node: Sequence[Any], sender: Address) -> Address:

@@ -42,10 +42,8 @@ _HISTORY_S = 120
 _NODE_SETTINGS = {"cluster-slot-stats-enabled": "yes", "appendonly": "yes"}
 """The heat map and the balancer need slot statistics. Without an AOF, a synchronous shard whose only in-sync node is
 killed would wait for an operator."""
-_MONITOR_CONNECTIONS = 3
-"""Connections per node: one each for polling its state, its slot statistics and its migrations."""
-_SLOT_MAP_CONNECTIONS = 4
-"""Connections per node over which the load generator fetches the slot map."""
+_CONNECTIONS_PER_NODE = 4
+"""One each for polling a node's state, its slot statistics and its migrations, and one for the load's slot map."""
 
 
 class LabOptions(Struct):
@@ -140,10 +138,9 @@ async def open_lab(options: LabOptions, exit_stack: AsyncExitStack, echo: Callab
         echo(f"Starting {options.nodes} nodes ...")
         entry = await nodes.start(options.nodes, options.replicas, options.port, options.settings, options.zones)
         echo(f"The cluster is ready: hashslot cli -p {entry[1]}")
-    monitor_pool = exit_stack.enter_context(closing(AsyncConnectionPool(access, _MONITOR_CONNECTIONS)))
-    load_pool = exit_stack.enter_context(closing(AsyncConnectionPool(access, _SLOT_MAP_CONNECTIONS)))
+    pool = exit_stack.enter_context(closing(AsyncConnectionPool(access, _CONNECTIONS_PER_NODE)))
     generator = LoadGenerator(
-        load_pool,
+        pool,
         options.load,
         random.Random(options.seed),
         access,
@@ -153,7 +150,7 @@ async def open_lab(options: LabOptions, exit_stack: AsyncExitStack, echo: Callab
     exit_stack.push_async_callback(generator.close)
     writes = exit_stack.enter_context(closing(LostWriteCounter(access, options.naming.prefix)))
     listeners: list[Callable[[Frame], None]] = []
-    monitor = ClusterMonitor(entry, monitor_pool, generator, writes, lambda frame: _broadcast(frame, listeners))
+    monitor = ClusterMonitor(entry, pool, generator, writes, lambda frame: _broadcast(frame, listeners))
     await monitor.connect()
     balancer = BalancerSwitch(access, monitor.add_event)
     exit_stack.push_async_callback(balancer.turn_off)
@@ -162,7 +159,7 @@ async def open_lab(options: LabOptions, exit_stack: AsyncExitStack, echo: Callab
     overload = OverloadWatch()
     exit_stack.callback(asyncio.create_task(overload.run()).cancel)
     monitor.field_sources += [actions.describe, overload.describe]
-    return LabParts(nodes, access, monitor, monitor_pool, generator, writes, balancer, actions, listeners)
+    return LabParts(nodes, access, monitor, pool, generator, writes, balancer, actions, listeners)
 
 
 def _broadcast(frame: Frame, listeners: Iterable[Callable[[Frame], None]]) -> None:

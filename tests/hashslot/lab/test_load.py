@@ -7,7 +7,7 @@ import random
 from collections import Counter
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from msgspec.structs import replace
@@ -214,6 +214,23 @@ def test_running_replay_looks_for_replicas_once_it_is_to_read_from_them(monkeypa
             await asyncio.sleep(0)
             assert replay.log._refresh_slot_map.called == is_refreshed
         await client.close()
+
+    asyncio.run(run())
+
+
+def test_node_that_hangs_is_asked_for_the_slot_map_on_one_connection_only() -> None:
+    async def run() -> None:
+        reply = asyncio.get_running_loop().create_future()
+        connection = SimpleNamespace(address=FIRST, is_busy=False, execute=Mock(return_value=reply))
+        client = LoadGenerator(SimpleNamespace(get_connection=lambda _: connection), LoadSpec(), random.Random(1))
+        first = asyncio.create_task(client._refresh_slot_map(FIRST))
+        await asyncio.sleep(0)
+        await client._refresh_slot_map(FIRST)
+        assert connection.execute.call_count == 1
+        reply.set_result([])
+        await first
+        await client._refresh_slot_map(FIRST)
+        assert connection.execute.call_count == 2
 
     asyncio.run(run())
 
