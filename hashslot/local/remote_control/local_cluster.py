@@ -142,18 +142,23 @@ class LocalCluster:
         return commands + await self._revive(list(self.members))
 
     async def _revive(self, nodes: Sequence[str]) -> list[str]:
-        """Restart the dead `nodes`, resume the paused ones, and give them the current faults and settings."""
+        """Restart the dead `nodes`, resume the paused ones, and give them the current faults and settings.
+
+        It also waits for those that another call is reviving, so that all of `nodes` answer afterwards.
+        """
         commands = []
         async with self._lock:
-            down = [node for node in self._list_handles(nodes) if not node.pid or self.is_paused(node)]
+            handles = self._list_handles(nodes)
+            down = [node for node in handles if not node.pid or self.is_paused(node)]
             for node in down:
                 if node.pid:
                     commands.append(await asyncio.to_thread(self._processes.resume, node))
                 else:
                     commands.append(await asyncio.to_thread(self._processes.restart, node, format_arguments(self.settings)))
             self._reviving.update(node.id for node in down)
+            awaited = [node for node in handles if node.id in self._reviving]
         try:
-            for node in down:
+            for node in awaited:
                 updates = await self._update_starting_node(node)
                 if node.pid:  # A restarted node has its settings as options, and a shell could not reach it yet.
                     commands += updates

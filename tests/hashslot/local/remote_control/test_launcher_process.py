@@ -60,6 +60,26 @@ def test_connection_serves_its_first_request_after_a_restart():
     asyncio.run(run())
 
 
+def test_each_of_two_simultaneous_heals_returns_once_the_node_answers():
+    async def run():
+        cluster = LocalCluster()
+
+        async def heal_and_ping(address):
+            await cluster.heal()
+            with closing(AsyncConnection(address, ConnectOptions())) as connection:
+                return await connection.execute([("ECHO", "again")], 30)
+
+        try:
+            address = await cluster.start(1, 0, 0, {})
+            cluster.settings["maxclients"] = "100"  # The restart then waits until the node responds.
+            await cluster.inject("kill", list(cluster.members))
+            assert await asyncio.gather(heal_and_ping(address), heal_and_ping(address)) == [b"again"] * 2
+        finally:
+            await cluster.close()
+
+    asyncio.run(run())
+
+
 @pytest.mark.skipif(os.name != "posix", reason="needs a shell")
 def test_printed_commands_work_in_a_shell_and_are_observed():
     async def run():
