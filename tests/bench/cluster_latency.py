@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import math
 import subprocess
@@ -12,14 +13,23 @@ from tests.bench.comparison import THROUGHPUT, BenchPlan, Comparison, require
 from tests.bench.load import CLIENTS, find_redis_benchmark
 from tests.bench.requests import KEYS
 from tests.bench.servers import OURS, PREVIOUS
+from tests.bench.synchronous_cost import require_replica_in_sync
 from tests.bench.tables import ResultTable
-from tests.bench.workload_cluster import COMPOSE_OPTIONS, WorkloadCluster, list_cluster_servers, start_clusters
+from tests.bench.workload_cluster import (
+    COMPOSE_OPTIONS,
+    DURABLE_OPTIONS,
+    WorkloadCluster,
+    list_cluster_servers,
+    make_synchronous,
+    start_clusters,
+)
 from tests.support.processes.client import encode
 
 LATENCY = "latency"
 PACED, SATURATED = "paced-requests", "redis-benchmark"
 """The names for --only."""
-_SETTINGS = {"no AOF": (), "AOF": COMPOSE_OPTIONS}
+_SYNCHRONOUS = "synchronous"
+_SETTINGS = {"no AOF": (), "AOF": COMPOSE_OPTIONS, _SYNCHRONOUS: DURABLE_OPTIONS}
 _COMMANDS = ("SET", "GET")
 _DEPTHS = (1, 16)
 _PERCENTILES = {"median": 0.5, "99th percentile": 0.99}
@@ -87,7 +97,10 @@ def measure(plan: BenchPlan) -> Comparison:
     """Return latencies in microseconds and requests per second, by command and persistence settings."""
     results, kinds = Comparison(), list_cluster_servers(plan)
     for label, options in _SETTINGS.items() if kinds and plan.select([PACED, SATURATED]) else ():
-        with start_clusters(plan, [(kind, options) for kind in kinds], 6) as clusters:
+        programs = make_synchronous(kinds, options) if label == _SYNCHRONOUS else [(kind, options) for kind in kinds]
+        with start_clusters(plan, programs, 6) as clusters, contextlib.ExitStack() as checks:
+            for cluster in clusters if label == _SYNCHRONOUS else ():
+                checks.enter_context(require_replica_in_sync(cluster))
             for cluster in plan.take_turns(clusters) if plan.select([PACED]) else ():
                 plan.show_status(f"paced requests, {label}, {cluster.name}")
                 for command, latencies in _time_requests(cluster).items():

@@ -3,8 +3,8 @@
     python -m tests.bench.disruption [--rounds 5] [--only failover,stop,crash,restart-all,slow-fsync] [--keys 300000]
 
 Each cluster has three primaries with one replica each, the settings of docker-compose.yml, and disks on which an fsync
-takes 8 ms (`fsync_delay.c`, which needs Linux and a C compiler). Every node is a new process, so a restart includes the
-start of Python and the loading of the AOF.
+takes 8 ms (`fsync_delay.c`, which needs Linux and a C compiler). hashslot runs in both modes, and the ratio is that of
+the asynchronous one. Every node is a new process, so a restart includes the start of Python and the loading of the AOF.
 """
 
 from __future__ import annotations
@@ -41,6 +41,8 @@ FSYNC_MS = 8
 _SLOW_FSYNC_MS = 3000
 _SLOW_PERIOD_S = 7.0
 _SETTINGS = {"appendonly": "yes", "shutdown-on-sigterm": "failover"}
+_SYNCHRONOUS_SETTINGS = _SETTINGS | {"sync-eligible": "yes", "appendfsync": "always"}
+_SYNCHRONOUS = "hashslot, synchronous"
 _NODE_TIMEOUT_MS = 5000
 _KEYS_PER_BATCH = 1000
 _REQUEST_INTERVAL_S = 0.002
@@ -52,9 +54,9 @@ _MARGIN_S = 1.0
 class SlowDiskCluster(ProcessCluster):
     """Six nodes of `program`, whose fsyncs are delayed by the compiled `library`."""
 
-    def __init__(self, directory: Path, program: ServerProgram, library: Path) -> None:
+    def __init__(self, directory: Path, program: ServerProgram, settings: dict[str, str], library: Path) -> None:
         kind = "hashslot" if program.name == OURS else "valkey"
-        super().__init__(directory, [kind] * NODES, formed_by="files", timeout_ms=_NODE_TIMEOUT_MS, settings=_SETTINGS)
+        super().__init__(directory, [kind] * NODES, formed_by="files", timeout_ms=_NODE_TIMEOUT_MS, settings=settings)
         self.program = program
         self._library = library
         for key in self.all:
@@ -221,30 +223,31 @@ def measure(
 ) -> ResultTable:
     """Measure the events `names` on clusters of `programs`, which are Valkey and hashslot. They take turns."""
     logging.getLogger("redis").setLevel(logging.ERROR)  # The client warns of every node that is down.
+    setups = {program.name: (program, _SETTINGS) for program in programs}
+    setups[_SYNCHRONOUS] = setups[OURS][0], _SYNCHRONOUS_SETTINGS
     waits_ms: dict[tuple[str, str], list[float]] = {}
     with tempfile.TemporaryDirectory(prefix="hashslot-disruption-") as temporary, contextlib.ExitStack() as stack:
         library = compile_fsync_delay(Path(temporary))
-        clusters = []
-        for program in programs:
-            directory = Path(temporary, program.name)
-            directory.mkdir()
-            clusters.append(stack.enter_context(SlowDiskCluster(directory, program, library)))
-            clusters[-1].fill(keys)
+        clusters = {}
+        for column, (program, settings) in setups.items():
+            directory = Path(tempfile.mkdtemp(dir=temporary))
+            clusters[column] = stack.enter_context(SlowDiskCluster(directory, program, settings, library))
+            clusters[column].fill(keys)
         for name, number in itertools.product(names, range(rounds)):
-            for cluster in rotate(clusters, number):
-                wait_ms = measure_event(cluster, EVENTS[name])
-                waits_ms.setdefault((name, cluster.program.name), []).append(wait_ms)
-                show_status(f"{name}, round {number + 1}, {cluster.program.name}: {wait_ms:.0f} ms")
-    rows = [_build_row(EVENTS[name], waits_ms[name, NAMES["valkey"]], waits_ms[name, OURS]) for name in names]
+            for column in rotate(list(clusters), number):
+                wait_ms = measure_event(clusters[column], EVENTS[name])
+                waits_ms.setdefault((name, column), []).append(wait_ms)
+                show_status(f"{name}, round {number + 1}, {column}: {wait_ms:.0f} ms")
+    columns = NAMES["valkey"], OURS, _SYNCHRONOUS
+    rows = [_build_row(EVENTS[name], *(statistics.median(waits_ms[name, column]) for column in columns)) for name in names]
     note = f"Medians of {rounds} rounds, with {keys:,} keys and fsyncs of {FSYNC_MS} ms."
-    return ResultTable("The longest wait of a client, in ms", ["Event", NAMES["valkey"], OURS, "ratio"], rows, note)
+    return ResultTable("The longest wait of a client, in ms", ["Event", *columns[:2], "ratio", _SYNCHRONOUS], rows, note)
 
 
-def _build_row(event: Event, valkey_ms: Sequence[float], ours_ms: Sequence[float]) -> Sequence[Cell]:
-    valkey = statistics.median(valkey_ms)
-    ours = statistics.median(ours_ms)
-    ratio = f"{ours / valkey:.2f}" if event.target is None else rate_against_target(ours / valkey, event.target)
-    return [event.description, format_number(valkey), format_number(ours), ratio]
+def _build_row(event: Event, valkey_ms: float, ours_ms: float, synchronous_ms: float) -> Sequence[Cell]:
+    ratio = ours_ms / valkey_ms
+    rating = f"{ratio:.2f}" if event.target is None else rate_against_target(ratio, event.target)
+    return [event.description, format_number(valkey_ms), format_number(ours_ms), rating, format_number(synchronous_ms)]
 
 
 @click.command(help=__doc__)

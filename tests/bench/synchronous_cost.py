@@ -12,7 +12,13 @@ from tests.bench.comparison import BenchPlan, Comparison, require
 from tests.bench.disruption import compile_fsync_delay
 from tests.bench.servers import HASHSLOT_NAMES, BenchServer
 from tests.bench.tables import ResultTable
-from tests.bench.workload_cluster import COMPOSE_OPTIONS, WorkloadCluster, list_cluster_servers, start_clusters
+from tests.bench.workload_cluster import (
+    DURABLE_OPTIONS,
+    WorkloadCluster,
+    list_cluster_servers,
+    make_synchronous,
+    start_clusters,
+)
 from tests.bench.write_load import KEY_TAG, build_pipelines, generate_load
 from tests.support.processes.client import encode
 from tests.support.processes.servers import ServerProgram
@@ -23,8 +29,7 @@ NAME, DURABLE_NAME = "synchronous", "waitaof"
 TARGET = 1.0
 WRITES = {1: 3000, 50: 30_000}
 """The number of writes per round, by the number of clients."""
-_ALWAYS = (*COMPOSE_OPTIONS, "--appendfsync", "always")
-_SETTINGS = {"no AOF": (), "`appendfsync always`": _ALWAYS}
+_SETTINGS = {"no AOF": (), "`appendfsync always`": DURABLE_OPTIONS}
 """The second is that of docker-compose.yml."""
 _DURABLE_LOADS = {"1 client": (1, 1, 0.8), "50 clients": (50, 1, 0.5), "50 clients, pipelines of 16": (50, 16, 0.5)}
 """The clients, the SETs per pipeline, and the target for the ratio of the elapsed time."""
@@ -62,14 +67,9 @@ def _measure_writes(cluster: WorkloadCluster, clients: int, name: str, results: 
         results.add(name, ELAPSED, cluster.name, elapsed_s / writes)
 
 
-def _add_options(kinds: Sequence[ServerProgram], options: Sequence[str]) -> list[tuple[ServerProgram, Sequence[str]]]:
-    """Return each of `kinds` with `options`, which for hashslot include synchronous mode."""
-    return [(kind, (*options, "--sync-eligible", "yes") if kind.name in HASHSLOT_NAMES else options) for kind in kinds]
-
-
 def _measure_durable_writes(plan: BenchPlan, kinds: Sequence[ServerProgram], suffix: str, results: Comparison) -> None:
     """Record the elapsed microseconds per SET that is answered once the primary and its replica have fsynced it."""
-    with start_clusters(plan, _add_options(kinds, _ALWAYS), 6) as clusters:
+    with start_clusters(plan, make_synchronous(kinds, DURABLE_OPTIONS), 6) as clusters:
         for name, (clients, depth, _) in _DURABLE_LOADS.items():
             plan.show_status(name + suffix)
             for cluster in plan.take_turns(clusters):
@@ -96,7 +96,7 @@ def measure(plan: BenchPlan) -> Comparison:
     """Return the CPU microseconds per replicated write, and the elapsed ones per durable write."""
     results, kinds = Comparison(), list_cluster_servers(plan)
     for label, options in _SETTINGS.items() if kinds and plan.select([NAME]) else ():
-        with start_clusters(plan, _add_options(kinds, options), 6) as clusters:
+        with start_clusters(plan, make_synchronous(kinds, options), 6) as clusters:
             for clients in WRITES:
                 name = f"{clients} client{'s' * (clients > 1)}, {label}"
                 plan.show_status(name)

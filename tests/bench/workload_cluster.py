@@ -12,12 +12,14 @@ import psutil
 from hashslot.cluster.slots import key_slot
 from tests.bench.comparison import BenchPlan, require
 from tests.bench.idle import QuietCluster
-from tests.bench.servers import NAMES, BenchServer
+from tests.bench.servers import HASHSLOT_NAMES, NAMES, BenchServer
 from tests.support.processes.client import PipeliningClient, encode
 from tests.support.processes.servers import ServerProgram
 
 COMPOSE_OPTIONS = ("--cluster-node-timeout", "5000", "--appendonly", "yes")
-"""The settings of docker-compose.yml's nodes."""
+"""The settings of docker-compose.yml's nodes with HASHSLOT_SYNC=no."""
+DURABLE_OPTIONS = (*COMPOSE_OPTIONS, "--appendfsync", "always")
+"""Their default settings, as far as real servers have them."""
 _SETTLE_S = 8.0
 
 
@@ -73,6 +75,11 @@ class WorkloadCluster(QuietCluster):
 def list_cluster_servers(plan: BenchPlan) -> list[ServerProgram]:
     """Return the programs of `plan` without Redis 7.0, which has no atomic slot migration."""
     return [kind for kind in plan.kinds if kind.name != NAMES["redis"]]
+
+
+def make_synchronous(kinds: Sequence[ServerProgram], options: Sequence[str]) -> list[tuple[ServerProgram, Sequence[str]]]:
+    """Return each of `kinds` with `options`, which for hashslot include synchronous mode."""
+    return [(kind, (*options, "--sync-eligible", "yes") if kind.name in HASHSLOT_NAMES else options) for kind in kinds]
 
 
 @contextlib.contextmanager
