@@ -480,10 +480,8 @@ class BlockExplorer:
         if result.error is None or result.error.is_from_client:  # A test on the control port continues after that.
             return
         sent = RequestSequence(result.recording.requests, self._options.ignored)
-        made = [each for each in sent.explored if each.has_effect]
-        usual = [each for each in self._second.explored if each.has_effect]
-        if 0 < len(made) < len(usual):
-            self._findings.half_done.append((result, usual[len(made)]))
+        if missing := sent.find_missing_write(self._second):
+            self._findings.half_done.append((result, missing))
 
     def _fails_by_delay_alone(self, result: RunResult) -> Generator[RunPlan, RunResult, bool]:
         """Return whether the whole test in `result` also fails if its request only waits as long as the fault has taken.

@@ -65,6 +65,24 @@ class RequestSequence:
             request.arrived.command for request in self.explored if request.has_effect and request not in self.polls
         )
 
+    def find_missing_write(self, usual: RequestSequence) -> Request | None:
+        """Return the first write of `usual` that this sequence lacks, if it has made some writes, but fewer.
+
+        A pipeline can fail on one node and go on at another, so the writes are matched by command and key. Those whose
+        key differs between runs are taken to be the earliest that are left.
+        """
+        made = Counter((each.arrived.command, each.arrived.key) for each in self.explored if each.has_effect)
+        writes = [each for each in usual.explored if each.has_effect]
+        if not 0 < made.total() < len(writes):
+            return None
+        unmatched = []
+        for write in writes:
+            if made[identity := (write.arrived.command, write.arrived.key)]:
+                made[identity] -= 1
+            else:
+                unmatched.append(write)
+        return unmatched[made.total()]
+
     def sample(self, patterns: KeyGeneralizer) -> list[tuple[Request, Hashable]]:
         """Choose the requests at which to inject faults, and return them in order as (request, ID of its loop).
 

@@ -131,7 +131,7 @@ def _describe_half_done(runs: list[tuple[RunResult, Request]]) -> Iterator[str]:
     )
     for run, missing in runs[:_GAPS_MAX]:
         site = f" from {missing.source}" if missing.call is not None and missing.call.site else ""
-        yield f"  {run.plan} ended before {missing.arrived.text}{site}"
+        yield f"  {run.plan} ended without {missing.arrived.text}{site}"
     if len(runs) > _GAPS_MAX:
         yield f"  and {len(runs) - _GAPS_MAX} more"
 

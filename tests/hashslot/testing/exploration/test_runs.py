@@ -775,6 +775,6 @@ def test_run_that_ends_between_two_writes_is_named_and_an_invariant_fails_it(ser
 
     _, note, run = explore(server, check_out, is_consistent, faults="downtime").splitlines()
     assert note.startswith("Not checked: 1 run ended between two writes") and "allow=redis.RedisError" in note
-    assert run.startswith("  downtime/sadd/jobs/1 ended before SADD jobs ship from ")
+    assert run.startswith("  downtime/sadd/jobs/1 ended without SADD jobs ship from ")
     report = explore(server, check_out, is_consistent, faults="downtime", allow=redis.RedisError)
     assert report.startswith("1 of 3 runs") and "downtime/sadd/jobs/1" in report and "Not checked" not in report
