@@ -24,7 +24,7 @@ from hashslot.local.launching.node_options import format_arguments
 from hashslot.local.remote_control.fault_table import FAULTS, FaultOptions
 from hashslot.local.remote_control.faults import FaultReport, FaultRequest
 from hashslot.local.remote_control.launcher_process import LauncherProcess
-from hashslot.local.remote_control.messages import LauncherCommand, NodeHandle
+from hashslot.local.remote_control.messages import LauncherCommand, NodeHandle, NotStarted
 from hashslot.local.remote_control.node_processes import NodeProcesses
 from hashslot.local.remote_control.server_programs import HASHSLOT, ServerProgram
 from hashslot.node.access.launcher_login import CONTROL_USER
@@ -213,7 +213,7 @@ class LocalCluster:
         return commands
 
     async def _update_starting_node(self, node: NodeHandle) -> list[str]:
-        """Bring `node` up to date as soon as it responds."""
+        """Bring `node` up to date as soon as it responds, unless it is paused first."""
         deadline_s = time.monotonic() + _START_TIMEOUT_S
         while True:
             try:
@@ -223,7 +223,15 @@ class LocalCluster:
                 is_starting = isinstance(error, NoReplyError) or str(error).startswith("LOADING")
                 if not is_starting or time.monotonic() > deadline_s:
                     raise
-                await asyncio.sleep(0.05)
+            await asyncio.sleep(0.05)
+            await asyncio.to_thread(self._processes.observe)
+            if not any(each.pid for each in self._list_handles([node.id])):
+                raise NotStarted(
+                    f"The node on port {node.address[1]} has exited while it started. If you have not killed it, "
+                    "check that no other program uses its port."
+                )
+            if self.is_paused(node):
+                return []
 
     def _build_requests(self, node: str) -> list[FaultRequest]:
         """Return the requests that give `node` the current settings and its faults."""

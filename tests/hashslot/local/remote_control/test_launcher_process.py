@@ -80,6 +80,24 @@ def test_each_of_two_simultaneous_heals_returns_once_the_node_answers():
     asyncio.run(run())
 
 
+def test_heal_says_that_a_node_has_exited_because_its_port_is_taken():
+    async def run():
+        cluster = LocalCluster()
+        try:
+            address = await cluster.start(1, 0, 0, {})
+            cluster.settings["maxclients"] = "100"  # The restart then waits until the node responds.
+            await cluster.inject("kill", list(cluster.members))
+            async with await asyncio.start_server(lambda _, writer: writer.close(), *address):
+                with pytest.raises(NotStarted, match="no other program uses its port"):
+                    await cluster.heal()
+            await cluster.heal()
+            assert cluster.describe_faults()["killed"] == []
+        finally:
+            await cluster.close()
+
+    asyncio.run(run())
+
+
 @pytest.mark.skipif(os.name != "posix", reason="needs a shell")
 def test_printed_commands_work_in_a_shell_and_are_observed():
     async def run():
