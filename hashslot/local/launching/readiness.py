@@ -13,11 +13,12 @@ from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import Address
 from hashslot.health.node_status import StatusFields, choose_common_target, explain_not_ready, parse_members
 from hashslot.local.errors import LaunchError
-from hashslot.local.launching.cluster_dir import StoredMember
 from hashslot.local.probe import StatusProbe
 
 if TYPE_CHECKING:
     import ssl
+
+    from hashslot.local.launching.cluster_dir import StoredMember
 
 
 def format_address(address: Address) -> str:

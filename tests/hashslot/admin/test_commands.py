@@ -423,6 +423,11 @@ def test_starting_a_node_does_not_import_the_admin_tool() -> None:
     assert done.stdout.strip() == "[]", done.stdout + done.stderr
 
 
+def test_looking_for_a_local_cluster_does_not_import_a_whole_node() -> None:
+    code = "import sys, hashslot.local.records.running; assert 'hashslot.node.assembly.node' not in sys.modules"
+    subprocess.run([sys.executable, "-c", code], cwd=ROOT, check=True)
+
+
 def test_standalone_server_is_rejected_with_a_hint(mixed: NamedPrimaries) -> None:
     with start("redis", mixed.directory) as plain:
         assert "cluster-enabled" in run("check", plain.address, status=1).stderr
