@@ -92,7 +92,7 @@ def test_a_replica_and_its_aof_take_everything_from_a_newer_primary(tmp_path: Pa
 
 
 @pytest.mark.skipif(not NATIVE, reason="needs the native engine")
-def test_requests_without_later_options_stay_on_the_fast_path(tmp_path: Path) -> None:
+def test_emulated_requests_stay_on_the_fast_path_and_are_still_checked(tmp_path: Path) -> None:
     with start("hashslot", tmp_path, "--redis-version", "6.2") as server:
         for request in (
             "SET k v EX 9",
@@ -104,10 +104,13 @@ def test_requests_without_later_options_stay_on_the_fast_path(tmp_path: Path) ->
             "ZRANK z a",
         ):
             server.execute(*request.split())
+        server.execute("SET", "k", "v", "GET")
+        server.execute("MOVE", "z", 1)
         in_python = server.info("slowpath")
         assert not [name for name in in_python if name.endswith(("_set", "_get", "_expire", "_xadd", "_xread", "_zrank"))]
-        server.execute("SET", "k", "v", "GET")
-        assert [name for name in server.info("slowpath") if name.endswith("_set")]
+        assert "slowpath_move" in in_python
+        with pytest.raises(redis.ResponseError, match="syntax error"):
+            server.execute("SET", "k", "v", "NX", "GET")
 
 
 def test_test_cluster_emulates_valkey_and_is_still_recognized_by_the_tools() -> None:
