@@ -21,7 +21,9 @@ def single(tmp_path, held):
     """Return a function that starts a standalone server."""
 
     def start_single(kind="hashslot", *options, **more):
-        usual = ("--enable-debug-command", "yes", "--repl-diskless-sync-delay", "0")
+        usual = ["--repl-diskless-sync-delay", "0"]
+        if kind != "redis-6.2":  # It always allows DEBUG, and rejects the setting.
+            usual += ["--enable-debug-command", "yes"]
         return held.enter_context(start(kind, tmp_path, *usual, *options, **more))
 
     return start_single

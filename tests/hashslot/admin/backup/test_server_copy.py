@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import signal
 import subprocess
+from unittest.mock import ANY
 
 import pytest
 
@@ -13,6 +14,7 @@ from hashslot.admin.backup.finish_request import FinishRequest
 from hashslot.admin.connection import AdminConnection
 from hashslot.client.options import ConnectOptions
 from hashslot.formats.host_port import HostPort
+from hashslot.health.restore_marker import MARKER_KEY
 from hashslot.node.base.subprocesses import build_hashslot_command
 from hashslot.node.persistence import raw_values
 from tests.hashslot.admin.backup.datasets import LIBRARY, connect, fill, read_all
@@ -87,14 +89,16 @@ def test_changes_arrive_before_the_comparison(single, cluster, kind, monkeypatch
 
 def test_redis_6_2_is_followed_with_exact_expiry_times(single, monkeypatch):
     source, target = single("redis-6.2"), single()
+    expected = {b"session": (2**42, b"1"), b"undeclared": (-1, [b"1"])}
 
     def steps():
         source.client.set("session", 1, pxat=2**42)
         source.client.eval("redis.call('RPUSH', 'undeclared', 1)", 0)
         yield
-        assert read_all(target) == {b"session": (2**42, b"1"), b"undeclared": (-1, [b"1"])}
+        assert read_all(target) == expected | {MARKER_KEY: ANY}
 
     assert COMPLETE in follow(monkeypatch, steps(), target.address, source.address)
+    assert read_all(target) == expected
 
 
 def test_flush_and_failover_of_a_standalone_source_end_in_an_equal_copy(single, monkeypatch):
