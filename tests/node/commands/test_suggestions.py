@@ -12,6 +12,7 @@ from hashslot.node.persistence.encodings.suggestions import MODULES
 from hashslot.node.protocol.errors import WRONG_TYPE
 from hashslot.node.types import suggestions
 from tests.support.harness import Harness
+from tests.support.seeds import FUZZ_SEED
 
 REDIS_PAYLOAD = (
     b"\x07\x81\xb6\xb8\x9e\xb7*^\xd0\x01\x02\x02\x05\x06hello\x00\x04\x00\x00\x00\x00\x00\x00\x00@\x05\x03ppK\x05\x05Help\x00"
@@ -96,9 +97,8 @@ def is_within_one_edit(first, second):
 
 
 def test_matches_equal_those_of_a_scan_after_random_changes(monkeypatch):
-    print("seed", seed := random.randrange(1 << 32))
     monkeypatch.setattr(suggestions, "BLOCK_ENTRIES_MAX", 4)
-    rng, redis, present = random.Random(seed), Harness(), set()
+    rng, redis, present = random.Random(FUZZ_SEED), Harness(), set()
     for _ in range(600):
         text, prefix = ("".join(rng.choices("abBé\0", k=rng.randint(1, 4))) for _ in range(2))
         if rng.random() < 0.6:

@@ -30,9 +30,9 @@ from tests.support.generators.restore_requests import (
 from tests.support.harness import Harness
 from tests.support.oracle.replies import RawConnection
 from tests.support.processes.servers import start
+from tests.support.seeds import FUZZ_SEED
 
 SECONDS = float(os.environ.get("HASHSLOT_FUZZ_SECONDS", "40"))
-SEED = int(os.environ.get("HASHSLOT_FUZZ_SEED") or random.SystemRandom().randrange(1 << 32))
 CASE_CPU_SECONDS_MAX = 5.0
 """Far more than a damaged payload of a few kilobytes should take."""
 GROWTH_BYTES_MAX = 300 * 1024 * 1024
@@ -47,15 +47,15 @@ def test_damaged_payloads_are_rejected_or_usable() -> None:
     deadline = time.monotonic() + SECONDS * 0.6
     while time.monotonic() < deadline:
         case = sum(seen.values())
-        request = make_restore_request(random.Random(f"{SEED} {case}"), bodies)
-        story = f"HASHSLOT_FUZZ_SEED={SEED}, case {case}: {request[3]!r}"
+        request = make_restore_request(random.Random(f"{FUZZ_SEED} {case}"), bodies)
+        story = f"HASHSLOT_FUZZ_SEED={FUZZ_SEED}, case {case}: {request[3]!r}"
         began = time.process_time()
         try:
             seen[_run_case(node, request)] += 1
         except Exception as error:
             raise AssertionError(story) from error
         assert time.process_time() - began < CASE_CPU_SECONDS_MAX, f"slow: {story}"
-    print(f"HASHSLOT_FUZZ_SEED={SEED}: {sum(seen.values())} payloads: {dict(seen)}")
+    print(f"HASHSLOT_FUZZ_SEED={FUZZ_SEED}: {sum(seen.values())} payloads: {dict(seen)}")
     assert seen["refused"] > 100 and len(seen) > 6, f"what is it that is tested? {seen}"
 
 
@@ -76,7 +76,7 @@ def _run_case(node: Harness, request: list[object]) -> str:
 @pytest.mark.real
 def test_running_node_survives_damaged_payloads_with_bounded_memory(tmp_path: Path) -> None:
     bodies = payloads()
-    rng = random.Random(f"{SEED} node")
+    rng = random.Random(f"{FUZZ_SEED} node")
     cases = 0
     with start("hashslot", tmp_path) as node:
         wire = RawConnection(node.port)
@@ -88,15 +88,15 @@ def test_running_node_survives_damaged_payloads_with_bounded_memory(tmp_path: Pa
             wire.socket.sendall(b"".join(resp.encode_request([_bytes(arg) for arg in use]) for use in uses))
             for use in uses:
                 reply = wire.read()
-                assert b"internal error" not in repr(reply).encode(), f"HASHSLOT_FUZZ_SEED={SEED}: {use}: {reply}"
+                assert b"internal error" not in repr(reply).encode(), f"HASHSLOT_FUZZ_SEED={FUZZ_SEED}: {use}: {reply}"
             cases += len(sent)
         grown = _peak_bytes(node.process.pid) - before
         wire.close()
         assert node.client.ping()
         assert "Traceback" not in node.log_text()
-    print(f"HASHSLOT_FUZZ_SEED={SEED}: {cases} payloads to a node, its peak has grown by {grown >> 20} MiB")
+    print(f"HASHSLOT_FUZZ_SEED={FUZZ_SEED}: {cases} payloads to a node, its peak has grown by {grown >> 20} MiB")
     assert cases > 100
-    assert grown < GROWTH_BYTES_MAX, f"HASHSLOT_FUZZ_SEED={SEED}: the node's peak has grown by {grown >> 20} MiB"
+    assert grown < GROWTH_BYTES_MAX, f"HASHSLOT_FUZZ_SEED={FUZZ_SEED}: the node's peak has grown by {grown >> 20} MiB"
 
 
 def _bytes(arg: object) -> bytes:

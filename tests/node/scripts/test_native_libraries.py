@@ -1,6 +1,6 @@
 """The libraries written in C give the same bytes as those written in Lua, for generated calls and damaged input.
 
-`HASHSLOT_LUA_EXAMPLES` sets the number of examples per test, and `HASHSLOT_LUA_SEED` repeats a run.
+`HASHSLOT_LUA_EXAMPLES` sets the number of examples per test, and `HASHSLOT_FUZZ_SEED` repeats a run.
 """
 
 from __future__ import annotations
@@ -15,17 +15,16 @@ from hashslot.node.native.choice import NATIVE
 from tests.node.scripts import random_calls
 from tests.node.scripts.libraries import start_lua
 from tests.support.harness import Harness
+from tests.support.seeds import FUZZ_SEED
 
 pytestmark = pytest.mark.skipif(not NATIVE, reason="the native engine is not in use")
 
 EXAMPLES = int(os.environ.get("HASHSLOT_LUA_EXAMPLES", "1500"))
-SEED = os.environ.get("HASHSLOT_LUA_SEED") or str(random.randrange(10**9))
 
 
 @pytest.fixture
 def rng() -> random.Random:
-    print(f"HASHSLOT_LUA_SEED={SEED}")
-    return random.Random(SEED)
+    return random.Random(FUZZ_SEED)
 
 
 @pytest.fixture

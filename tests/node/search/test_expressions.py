@@ -10,6 +10,7 @@ from hashslot.node.protocol.errors import CommandError
 from hashslot.node.search.expressions import NESTING_MAX, TOKENS_MAX, compile_expression
 from hashslot.node.search.functions import FUNCTIONS
 from hashslot.node.search.values import to_text
+from tests.support.seeds import FUZZ_SEED
 
 ROW = {b"n": 7.5, b"s": b"Hello World", b"t": b"a,b", b"g": b"13.3,38.1", b"x": b"12"}
 
@@ -109,8 +110,7 @@ def generate(rng, depth):
 
 
 def test_random_expression_gives_a_value_or_an_error_reply():
-    print("seed", seed := random.randrange(1 << 32))
-    rng = random.Random(seed)
+    rng = random.Random(FUZZ_SEED)
     for _ in range(5000):
         text = generate(rng, rng.randint(1, 3))
         if rng.random() < 0.2:

@@ -27,6 +27,7 @@ from hashslot.gossip.messages import Ping
 from tests.support.processes.polling import until
 from tests.support.processes.ports import find_free_port_range
 from tests.support.processes.servers import ServerProcess, start
+from tests.support.seeds import FUZZ_SEED
 
 pytestmark = pytest.mark.real
 
@@ -336,9 +337,7 @@ def test_soft_output_limit_disconnects_only_after_its_duration(target: NodeUnder
 
 @pytest.mark.parametrize("logged_in", [False, True])
 def test_random_bytes_on_the_client_port(target: NodeUnderTest, logged_in: bool) -> None:
-    seed = random.SystemRandom().randrange(1 << 32)
-    print(f"seed {seed}")
-    source = random.Random(seed)
+    source = random.Random(FUZZ_SEED)
     fragments = [b"*", b"$", b"\r\n", b"3", b"-1", b"GET", b"kept", b" ", b'"', b"\0", b"9" * 20, b"'", b"%", b">"]
     for _ in range(300):
         noise = b"".join(
@@ -371,9 +370,7 @@ def receive_frame(link: socket.socket) -> bytes:
 
 
 def test_random_bytes_on_the_bus_port(target: NodeUnderTest) -> None:
-    seed = random.SystemRandom().randrange(1 << 32)
-    print(f"seed {seed}")
-    source = random.Random(seed)
+    source = random.Random(FUZZ_SEED)
     for _ in range(150):
         noise = source.randbytes(source.randrange(1, 4000))
         if source.random() < 0.5:
@@ -443,9 +440,7 @@ def test_valid_frames_from_unknown_nodes_change_nothing(target: NodeUnderTest) -
 
 def test_mutated_frames(target: NodeUnderTest) -> None:
     """Nearly valid frames of every type from unknown nodes cause no crash, add no node and move no slot."""
-    seed = random.SystemRandom().randrange(1 << 32)
-    print(f"seed {seed}")
-    source = random.Random(seed)
+    source = random.Random(FUZZ_SEED)
     frame = ping_frame(target)
     assert isinstance(decode(frame), Ping) and len(encode(decode(frame))) == len(frame)
     for _ in range(150):

@@ -16,6 +16,7 @@ from hashslot.node.protocol.errors import CommandError
 from hashslot.node.queries.aggregation import grouping, ordering
 from tests.support.fakes.machines import ME, B, C, D
 from tests.support.harness import Harness
+from tests.support.seeds import FUZZ_SEED
 from tests.support.simulated.shards import E, ShardsWithoutBus
 
 DATA = """
@@ -63,8 +64,7 @@ def redis():
 
 @pytest.fixture
 def rng():
-    print("seed", seed := random.randrange(1 << 32))
-    return random.Random(seed)
+    return random.Random(FUZZ_SEED)
 
 
 @pytest.mark.parametrize("request_text", RECORDED)
