@@ -12,9 +12,7 @@ export HASHSLOT_NATIVE=1
 # If this is set, every node that a test starts recompiles its modules, which doubles its startup time.
 unset PYTHONDONTWRITEBYTECODE
 
-# The oldest supported Python is Debian's. The newest comes from conda-forge.
-supported=$(sed -n 's/.*"Programming Language :: Python :: \(3\.[0-9]*\)".*/\1/p' pyproject.toml)
-oldest=$(head -1 <<<"$supported") newest=$(tail -1 <<<"$supported")
+python_version=$(cat .python-version)
 
 scratch=$(mktemp -d)
 trap 'kill $(jobs -pr) 2>/dev/null || true; rm -rf "$scratch"' EXIT
@@ -79,12 +77,14 @@ install_docker() {
   install -D -m755 .servers/compose/bin/docker-compose ~/.docker/cli-plugins/docker-compose
 }
 
-# Make `python3` Debian's own, whichever one the machine has first: a build without optimizations takes half as long again.
+# Make `python3` conda-forge's optimized build, whichever one the machine has first. The other programs of that environment
+# stay off the PATH.
 install_python() {
-  install_debian_packages gcc libc6-dev python3-dev python3-venv ca-certificates
-  /usr/bin/python3 -m venv --without-pip .servers/python
+  install_debian_packages gcc libc6-dev ca-certificates
+  install_conda_packages cpython "python=$python_version"
+  .servers/cpython/bin/python3 -m venv --without-pip .servers/python
   export PATH="$PWD/.servers/python/bin:$PATH"
-  python3 -V | grep -F "Python $oldest."
+  python3 -V | grep -F "Python $python_version."
 }
 
 # Give .venv all test tools, and the checkout with an up-to-date native engine.

@@ -12,7 +12,7 @@ install_cross_tools() {
 
 cross_build() { PYTHONPATH="$PWD" "$tools/bin/python" .ci/cross_build.py "$@"; }
 
-# Install the checkout without an engine, its dependencies and pytest into the site-packages $1 of a Python $oldest.
+# Install the checkout without an engine, its dependencies and pytest into the site-packages $1 of another Python.
 # $2 is uv's name for that Python's platform.
 install_for_platform() {
   HASHSLOT_NATIVE=0 "$tools/bin/uv" build -q -p "$tools" -b "$PIP_CONSTRAINT" --wheel --out-dir "$scratch/wheel"
@@ -21,7 +21,7 @@ install_for_platform() {
 }
 
 # Compile the modules in the directory $1. Bytecode is the same on every platform, and an emulated Python is slow to write it.
-compile_bytecode() { python3 -m compileall -q -j0 -x '/(lib2to3|idlelib|tests?|pip|setuptools)/' "$1"; }
+compile_bytecode() { python3 -m compileall -q -j0 -x '/(idlelib|tests?|pip|setuptools)/' "$1"; }
 
 # Run the checks for any system outside the checkout. The arguments are the command that starts the Python to check.
 check_any_system() {

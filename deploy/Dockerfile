@@ -1,8 +1,8 @@
 # The default image, and with `--target server` the image of one server. See docs/containers.md.
-# Builds with BuildKit and with the classic builder. The base image must provide apt-get and python3 (3.11 or newer) with
+# Builds with BuildKit and with the classic builder. The base image must provide apt-get and Python 3.14 with
 # venv, pip and its headers.
 
-FROM python:3.12-slim AS build
+FROM python:3.14-slim AS build
 # Compile the native engine in this stage, so that the final image contains no compiler.
 RUN apt-get update \
  && apt-get install --yes --quiet --no-install-recommends gcc libc6-dev busybox
@@ -38,7 +38,7 @@ RUN cd /opt/hashslot \
       ln -s ../scripts/redis-tool bin/redis-$tool && ln -s ../scripts/redis-tool bin/valkey-$tool || exit; \
     done
 
-FROM python:3.12-slim AS common
+FROM python:3.14-slim AS common
 # A named volume inherits the owner and mode of its directory, in which any `user:` must be able to write. User 999
 # and the links are for files written for the official image, Valkey's, Redis Stack's, Grokzen's or Bitnami's.
 RUN printf '%s:x:%s:%s::/data:/usr/sbin/nologin\n' hashslot 10001 10001 redis 999 999 valkey 999 999 >> /etc/passwd \

@@ -548,10 +548,10 @@ def check_python_version(version: tuple[int, int], environ: Mapping[str, str]) -
     if version > NEWEST_PYTHON and environ.get("HASHSLOT_ANY_PYTHON") != "1":
         newest, running = ("{}.{}".format(*each) for each in (NEWEST_PYTHON, version))
         sys.exit(
-            f"hashslot supports Python up to {newest}, and this is Python {running}. Its dependencies lupa, orjson and "
-            f"pystemmer had no wheels for Python {running} when this version was released.\n"
+            f"hashslot supports Python up to {newest}, and this is Python {running}. Its dependency orjson "
+            f"had no wheels for Python {running} when this version was released.\n"
             f"Use Python {newest}, for example with: uvx --python {newest} --from . hashslot up\n"
-            "To install it anyway, set HASHSLOT_ANY_PYTHON=1. Without wheels, those packages need a C compiler and Rust."
+            "To install it anyway, set HASHSLOT_ANY_PYTHON=1. Without a wheel, orjson needs a C compiler and Rust."
         )
 
 

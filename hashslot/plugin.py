@@ -232,7 +232,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 
 @pytest.hookimpl(hookwrapper=True)
-def pytest_fixture_setup(fixturedef: Any, request: pytest.FixtureRequest) -> Generator[None, Any, None]:
+def pytest_fixture_setup(fixturedef: Any, request: pytest.FixtureRequest) -> Generator[None, Any]:
     """Keep what a session, package, module or class fixture writes to the servers, for as long as that fixture lasts."""
     is_wide = fixturedef.scope != "function"
     before = {}
@@ -253,7 +253,7 @@ def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> 
 
 
 @pytest.hookimpl(hookwrapper=True, tryfirst=True)
-def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Generator[None, Any, None]:
+def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Generator[None, Any]:
     """Before pytest reports on a test that explores faults, rerun the test with those faults and attach the outcome.
 
     For any other failed test, add the servers' faults, commands and log lines to the report.
@@ -268,7 +268,7 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
     elif explored is not None and not explored.is_finishing:
         try:
             summary = explored.finish(call, factories.SESSIONS.get(item.config))
-        except (KeyboardInterrupt, pytest.exit.Exception):
+        except KeyboardInterrupt, pytest.exit.Exception:
             item.config.stash[_INTERRUPTED] = f"{item.nodeid}: {explored.describe_stop('interrupted')}"
             raise
         finally:
@@ -314,7 +314,7 @@ def pytest_timeout_set_timer(item: pytest.Item, settings: Any) -> bool | None:
 
 
 @pytest.hookimpl(hookwrapper=True, trylast=True)
-def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
+def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any]:
     """Register `item` as the running test while pytest calls it, so that `explore()` can find it.
 
     With --hashslot-explore, the test's whole body is treated as if it were inside `with explore():`.

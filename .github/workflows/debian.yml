@@ -31,4 +31,4 @@ jobs:
         run: >-
           docker run --rm --init --privileged --env COMMAND --volume /tmp --volume "$PWD:/checkout:ro"
           --volume "$RUNNER_TEMP/bin/micromamba:/usr/local/bin/micromamba:ro"
-          node:22-bookworm sh -c 'cp -R /checkout /src && cd /src && exec $COMMAND'
+          node:26-bookworm sh -c 'cp -R /checkout /src && cd /src && exec $COMMAND'

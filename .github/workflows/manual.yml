@@ -28,7 +28,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.12"
+          python-version-file: .python-version
       - run: python -m pip install --constraint .ci/constraints.txt zensical
       - run: python -m deploy.manual.site
       - uses: actions/upload-pages-artifact@v4

@@ -29,7 +29,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.14"
+          python-version-file: .python-version
       - run: python -m pip install --constraint .ci/constraints.txt uv
       - run: .ci/build_packages dist
       - name: Check that the tag names the version in node/base/version.py
@@ -53,7 +53,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.14"
+          python-version-file: .python-version
       - run: python -m pip install --constraint .ci/constraints.txt cibuildwheel twine
       - run: python -m cibuildwheel --output-dir wheelhouse
       - run: python -m twine check --strict wheelhouse/*.whl

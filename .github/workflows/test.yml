@@ -17,12 +17,11 @@ jobs:
       command: .ci/run
 
   installed:
-    name: Python ${{ matrix.python }} on ${{ matrix.os }}
+    name: Installed on ${{ matrix.os }}
     strategy:
       fail-fast: false
       matrix:
         os: [ubuntu-latest, ubuntu-24.04-arm, macos-latest, windows-latest]
-        python: ["3.11", "3.14"]
     runs-on: ${{ matrix.os }}
     timeout-minutes: 20
     defaults:
@@ -37,12 +36,12 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: ${{ matrix.python }}
+          python-version-file: .python-version
       - run: python -m pip install --constraint .ci/constraints.txt '.[pytest]'
       - run: .ci/test_installed check_any_system.py
 
   musl:
-    name: Python 3.14 on Alpine
+    name: Installed on Alpine
     runs-on: ubuntu-latest
     timeout-minutes: 20
     container: python:3.14-alpine

@@ -67,7 +67,7 @@ def _has_required_bus_login(directory: Path) -> bool:
 
     try:
         return parse_nodes_conf((directory / "nodes.conf").read_bytes()).requires_bus_login
-    except (FileNotFoundError, NodesConfError):  # The node reports a damaged file.
+    except FileNotFoundError, NodesConfError:  # The node reports a damaged file.
         return False
 
 

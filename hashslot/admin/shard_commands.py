@@ -125,7 +125,7 @@ def _find_leaving_node(cluster: RemoteCluster, name: str) -> ObservedNode | None
         try:
             address = parse_address(name)
             node = query_node(cluster.connection_to_address(HostPort(address.host, address.port)))
-        except (ValueError, NodeUnreachable):
+        except ValueError, NodeUnreachable:
             raise lookup_error from None
         if node.id in cluster.observed.members:  # The members know it under another address.
             return cluster.observed.members[node.id]

@@ -82,7 +82,7 @@ class TlsOptions:
 
         files = self.files
         context = ssl.create_default_context(cafile=files.get("cacert"), capath=files.get("cacertdir"))
-        # Python 3.13 sets this flag. It rejects an authority without keyUsage, which the nodes and redis-cli accept.
+        # Python sets this flag by default. It rejects an authority without keyUsage, which the nodes and redis-cli accept.
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         context.check_hostname = self.verifies == "host"
         if self.verifies == "nothing":

@@ -219,7 +219,7 @@ class RetryingClient(ABC, Generic[UnitT]):
         self._asked_for_map.add(connection.address)
         try:
             ranges = await connection.execute([("CLUSTER", "SLOTS")], self._timeout_s)
-        except (NoReplyError, NodeReplyError):
+        except NoReplyError, NodeReplyError:
             return
         finally:
             self._asked_for_map.remove(connection.address)

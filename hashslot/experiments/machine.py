@@ -80,7 +80,7 @@ def _read_cpu_ticks() -> tuple[int, int]:
     """Return the busy and the idle time of all cores since the system started, or zeros if they are unknown."""
     try:
         user, nice, system, idle, iowait, irq, softirq, steal = map(int, Path("/proc/stat").read_bytes().split()[1:9])
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0, 0
     return user + nice + system + irq + softirq + steal, idle + iowait
 

@@ -40,7 +40,7 @@ def list_later_aof_files(path: Path) -> list[Path]:
     for manifest in path.parent.glob("*.manifest"):
         try:
             files = list_aof_files(manifest)
-        except (CorruptAofError, OSError):
+        except CorruptAofError, OSError:
             continue
         if path in files:
             return [later for later in files[files.index(path) + 1 :] if not later.exists() or later.stat().st_size]

@@ -223,7 +223,7 @@ class ExperimentRunner:
         await self._perform("load", load=str(replace(load, rate=rate, hot=HOT_FRACTION, hotslot=first_slot)))
         try:
             return await self._balance_hot_spot()
-        except (_ExperimentStoppedError, ActionError):
+        except _ExperimentStoppedError, ActionError:
             await self._perform("load", load=str(load))
             if self._balancer.is_on:
                 await self._perform("balance", state="off")

@@ -420,7 +420,7 @@ class ClusterMonitor:
         request = ("CLUSTER", "SLOT-STATS", "SLOTSRANGE", 0, SLOT_COUNT - 1)
         try:
             reply = await self._connections.get_connection(self.get_address(node)).execute([request], 2 * _REQUEST_TIMEOUT_S)
-        except (NoReplyError, NodeReplyError):  # Not supported before Redis 8.2 and Valkey 8.
+        except NoReplyError, NodeReplyError:  # Not supported before Redis 8.2 and Valkey 8.
             return False
         for slot, pairs in reply:
             stats = dict(zip(pairs[::2], pairs[1::2], strict=True))

@@ -66,5 +66,5 @@ def _read_load_per_core() -> float:
     """Return the last minute's load average per core, or 0 if the system has none, like Windows."""
     try:
         return os.getloadavg()[0] / (os.cpu_count() or 1)
-    except (AttributeError, OSError):
+    except AttributeError, OSError:
         return 0.0

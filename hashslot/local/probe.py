@@ -83,7 +83,7 @@ class StatusProbe:
         try:
             (reply,) = self._ensure_connected().execute_all([["DISCARDED", "LIST"]])
             return [msgspec.json.decode(text, type=DiscardedSet) for text in reply] if isinstance(reply, list) else None
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             self.close()
             return None
 

@@ -257,7 +257,7 @@ class NodeSupervisor:
         try:
             order = json.loads(text)
             action, name, log_path, command, (arguments, variables) = (order[field] for field in ORDER_FIELDS)
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             return ["Ignoring a malformed request."]
         node = next((node for node in self.nodes if node.name == name), None)
         if action == "remove" and node is not None:

@@ -152,7 +152,7 @@ def serve_requests() -> None:
         try:
             unblock_interrupts()  # A Ctrl-C during the imports is raised here.
             source, parameters, seed = pickle.load(requests)
-        except (EOFError, KeyboardInterrupt):
+        except EOFError, KeyboardInterrupt:
             return
         try:
             scenario = scenarios.get(source) or scenarios.setdefault(source, load_scenario(source))

@@ -88,7 +88,7 @@ class RoutingClient:
             return False
         try:
             return bool(await connection.execute([request], _REQUEST_TIMEOUT_S) >= replicas)
-        except (NoReplyError, NodeReplyError):
+        except NoReplyError, NodeReplyError:
             return False
 
     def close(self) -> None:

@@ -11,7 +11,6 @@ import gc
 import os
 import signal
 import socket
-import sys
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -770,10 +769,6 @@ class NodeServer:
 
 def new_event_loop() -> asyncio.AbstractEventLoop:
     """Return a uvloop event loop if uvloop is installed, otherwise a standard one."""
-    if sys.platform == "win32" and sys.version_info < (3, 12):
-        from hashslot.node.net.windows_loop import BytesEventLoop
-
-        return BytesEventLoop()
     try:
         import uvloop
     except ImportError:

@@ -34,7 +34,7 @@ _UNCHECKED_FIELDS_MAX, _UNCHECKED_BYTES_MAX = 512, 32 * 1024
 _INCREMENTAL_PUT_MAX = 8
 """Up to this many pairs of one request are inserted into a packed hash one by one; with more, it is repacked."""
 
-Store: TypeAlias = "bytes | AnyFieldTable"
+Store: TypeAlias = "bytes | AnyFieldTable"  # noqa: UP040 - Cython has no `type` statement.
 
 
 class HashLimits(Protocol):

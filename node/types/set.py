@@ -38,7 +38,7 @@ _EMPTY_PACK = b"\0"
 _HASHED_LOOKUPS_MIN = 16
 """From this many membership tests on, it pays to hash the members of a packed set."""
 
-Store: TypeAlias = "array[int] | bytes | AnyFieldTable"
+Store: TypeAlias = "array[int] | bytes | AnyFieldTable"  # noqa: UP040 - Cython has no `type` statement.
 
 
 class SetLimits(Protocol):

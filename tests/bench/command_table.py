@@ -70,7 +70,7 @@ class RowSession:
         try:
             self.prepare(_encode_setup(row, DEPTH))
             self.run(row, self.encode_pipelines(row, DEPTH))
-        except (BenchError, RequestFailed):
+        except BenchError, RequestFailed:
             if self.server.kind.name == OURS:
                 raise
             return False

@@ -36,7 +36,7 @@ class Reference(ExitStack):
         try:
             (reply,) = self._client.execute_batch([encode(*request)], allow_errors=True)
             answer = comparison.REFUSED if isinstance(reply, Exception) else comparison.summarize_reply(reply)
-        except (BenchError, RequestFailed, OSError):
+        except BenchError, RequestFailed, OSError:
             answer = comparison.CRASHED
             self._server.process.kill()
             self.close()

@@ -143,7 +143,7 @@ class BenchServer:
         try:
             tasks = list(Path(f"/proc/{self.process.pid}/task").iterdir())
             return sum(int((task / "schedstat").read_text().split()[0]) for task in tasks) / 1e9
-        except (OSError, ValueError, IndexError):
+        except OSError, ValueError, IndexError:
             times = self._psutil.cpu_times()
             return float(times.user + times.system)
 
@@ -192,7 +192,7 @@ class BenchServer:
                 return holds()
             except ConnectionError:
                 raise  # The server may have exited, which ends the wait.
-            except (BenchError, RequestFailed):
+            except BenchError, RequestFailed:
                 return False
 
         try:

@@ -17,8 +17,6 @@ PRIVATE = re.compile(
     r"|Py(?:List|Tuple|Dict|Set|Bytes|ByteArray|Float|Long|Unicode|MemberDescr)Object)\b"
 )
 """Private functions, and the structures and fields of built-in objects."""
-OLD_PYTHON_BRANCH = re.compile(r"(#if PY_VERSION_HEX >= \w+\n(?:(?!#endif).)*?)#else\n.*?#endif", re.DOTALL)
-"""The fallback for versions that lack a public function. They are finished, so their private functions cannot change."""
 COMMENT = re.compile(r"/\*.*?\*/", re.DOTALL)
 
 WITHOUT_PUBLIC_API = {
@@ -34,8 +32,8 @@ WITHOUT_PUBLIC_API = {
 
 
 def find_private_uses(text: str) -> set[str]:
-    """Return the private names in the source `text`, outside comments and fallbacks for old Pythons."""
-    return set(PRIVATE.findall(OLD_PYTHON_BRANCH.sub(r"\1", COMMENT.sub("", text))))
+    """Return the private names in the source `text`, outside comments."""
+    return set(PRIVATE.findall(COMMENT.sub("", text)))
 
 
 def list_system_headers(path: Path, root: Path, seen: set[Path]) -> Iterator[str]:
@@ -79,8 +77,6 @@ def test_private_api_is_used_only_where_no_public_one_exists():
         ("return _PyLong_FromByteArray(p);", {"_PyLong_FromByteArray"}),
         ("((PyFloatObject *)x)->ob_fval = 1;", {"PyFloatObject", "ob_fval"}),
         ("PyFloat_AS_DOUBLE(x); glob_match(); /* ob_item */", set()),
-        ("#if PY_VERSION_HEX >= 0x030d0000\nf();\n#else\n_Py_Old();\n#endif\n_Py_Always();", {"_Py_Always"}),
-        ("#if PY_VERSION_HEX >= 0x030d0000\n_Py_New();\n#else\nf();\n#endif", {"_Py_New"}),
     ],
 )
 def test_private_uses_are_detected(text, found):

@@ -202,7 +202,7 @@ def test_a_deleted_part_makes_its_unit_outdated(tmp_path: Path) -> None:
 def test_newer_python_is_refused_before_any_dependency_is_fetched(monkeypatch: pytest.MonkeyPatch) -> None:
     hook = SimpleNamespace(target_name="wheel")
     monkeypatch.setattr(build_native, "NEWEST_PYTHON", (3, 10))
-    with pytest.raises(SystemExit, match=r"(?s)up to 3\.10.*lupa, orjson and pystemmer.*HASHSLOT_ANY_PYTHON=1"):
+    with pytest.raises(SystemExit, match=r"(?s)up to 3\.10.*orjson.*HASHSLOT_ANY_PYTHON=1"):
         build_native.NativeBuildHook.dependencies(hook)
     monkeypatch.setenv("HASHSLOT_ANY_PYTHON", "1")
     build_native.NativeBuildHook.dependencies(hook)

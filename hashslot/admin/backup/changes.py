@@ -83,7 +83,7 @@ class ChangedKeys:
                     time.sleep(_PAUSE_S)
         except AdminError as error:
             self._error = error
-        except (CommandError, ProtocolError, ValueError, IndexError):
+        except CommandError, ProtocolError, ValueError, IndexError:
             self._error = AdminError(f"{download.host} has sent a command that hashslot cannot read")
         finally:
             download.close()

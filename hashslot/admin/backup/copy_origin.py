@@ -61,5 +61,5 @@ def decode_origin(marker: str) -> CopyOrigin | None:
     """Return the origin in `marker`, or None if that is of another kind of restore."""
     try:
         return msgspec.json.decode(marker, type=CopyOrigin)
-    except (msgspec.DecodeError, UnicodeError):
+    except msgspec.DecodeError, UnicodeError:
         return None

@@ -72,7 +72,7 @@ def _find_end(file: BinaryIO, until_s: float) -> tuple[int, bool]:
                 if raw.startswith(TIMESTAMP_PREFIX) and int(raw[len(TIMESTAMP_PREFIX) :]) >= until_s:
                     return offset, True
                 offset += len(raw)
-    except (ProtocolError, ValueError):
+    except ProtocolError, ValueError:
         return os.fstat(file.fileno()).st_size, False
     return file.tell(), False
 

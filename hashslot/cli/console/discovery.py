@@ -22,7 +22,7 @@ def find_local_endpoints(options: ConsoleOptions) -> list[Endpoint]:
     port = options.port or (6379 if options.host else None)
     try:
         records = read_records()
-    except (LocalServerError, OSError):  # Windows has no run directory.
+    except LocalServerError, OSError:  # Windows has no run directory.
         records = []
     if options.directory:
         records = [each for each in records if Path(each["directory"]).resolve() == Path(options.directory).resolve()]

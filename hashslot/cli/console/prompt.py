@@ -133,7 +133,7 @@ def run_prompt(session: ConsoleSession) -> None:
                 completer.docs = fetch_command_docs(session)
         try:
             text = editor.prompt(format_prompt(session))
-        except (EOFError, KeyboardInterrupt):
+        except EOFError, KeyboardInterrupt:
             if editor.default_buffer.text:
                 continue
             return

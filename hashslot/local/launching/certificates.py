@@ -55,7 +55,7 @@ def _load_if_fresh(path: Path) -> x509.Certificate | None:
     """Return the certificate at `path`, or None if there is none or it expires soon."""
     try:
         certificate = x509.load_pem_x509_certificate(path.read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return certificate if certificate.not_valid_after_utc > datetime.now(UTC) + _RENEW_BEFORE else None
 

@@ -242,7 +242,7 @@ def read_saved_states(directory: Path) -> Iterable[tuple[Path, SavedState]]:
     for path in sorted(directory.glob(f"*/{NODES_CONF}")):
         try:
             yield path.parent, parse_nodes_conf(path.read_bytes())
-        except (OSError, NodesConfError):
+        except OSError, NodesConfError:
             continue
 
 

@@ -407,7 +407,7 @@ class ClusterSetup:
             if self._count_requested_nodes(stored) not in (None, stored.nodes):
                 raise conflict
             merged = self._merge_manifest(stored)
-        except (LaunchError, cluster_dir.CorruptManifestError):
+        except LaunchError, cluster_dir.CorruptManifestError:
             raise conflict from None
         if merged.tls != stored.tls or group_options(merged.options) != group_options(stored.options):
             raise conflict

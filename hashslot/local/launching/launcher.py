@@ -108,7 +108,7 @@ class Launcher(NodeSupervisor):
             warm_command_reply(self.setup.settings)  # Tests restart nodes often, and each new client asks for it.
         # Keep shared pages from being copied. A child would otherwise write to them when the type cache releases names,
         # and when the garbage collector updates object headers.
-        getattr(sys, "_clear_internal_caches" if sys.version_info >= (3, 13) else "_clear_type_cache")()
+        sys._clear_internal_caches()
         gc.freeze()
         for child in self.children:
             if self.stop_requested:

@@ -54,7 +54,7 @@ class DetachedCluster:
         """Return the output of `hashslot up --json`, or {} if the cluster is not ready yet."""
         try:
             description: dict[str, Any] = json.loads((self._directory / "cluster.json").read_bytes())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return {}
         return description
 

@@ -128,7 +128,7 @@ def _read_settings(server: RunningServer, options: Sequence[str] = ()) -> Config
         stored = read_manifest(Path(server.directory))
         mode = ["--cluster-enabled", "yes"] if server.kind == "cluster" else []
         return read_config([*mode, *share_includes(stored.options if stored else options)])
-    except (OSError, CorruptManifestError, ConfigFileError):
+    except OSError, CorruptManifestError, ConfigFileError:
         return None
 
 

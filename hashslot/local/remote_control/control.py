@@ -54,7 +54,7 @@ def main() -> None:
                 send_reply(execute_command(launcher, command))
             except LaunchError as error:
                 send_reply({"error": str(error)})
-    except (StartInterrupted, BrokenPipeError):
+    except StartInterrupted, BrokenPipeError:
         pass
     finally:
         launcher.shut_down()

@@ -39,7 +39,7 @@ from hashslot.testing.exploration.judging.effects import Baseline, SideEffect, h
 from hashslot.testing.exploration.points import KeyGeneralizer, RequestSequence
 from hashslot.testing.exploration.recording import Recording, Request, RunResult
 
-Runs = Generator[RunPlan, RunResult, None]
+Runs = Generator[RunPlan, RunResult]
 """Yields the plan of each run, and receives its result."""
 
 _NO_RETRIES = (

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from importlib import import_module
 from typing import Any
 
 import pytest
@@ -42,9 +41,6 @@ class SuitePlanner:
             from hashslot.plan.acceptance import AcceptedProblems
             from hashslot.plan.refusals import read_target
 
-            # pytest parses each module of a plugin. In some releases of Python 3.11 and 3.12, the parser raises SystemError
-            # if a destructor fails meanwhile, as one that uses Redis does once the servers have stopped.
-            import_module("hashslot.testing.suite_plan.summary")
             try:
                 AcceptedProblems(self._accept)
             except PlanError as error:

@@ -117,7 +117,7 @@ class SuiteRecorder:
                 lines, ending, _ = file.read().rpartition(b"\n")
             trace.offset += len(lines) + len(ending)
             commands = _DECODER.decode_lines(lines)
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             self.is_incomplete = True
             return
         located = [

@@ -1,6 +1,6 @@
 """Set the TLS 1.3 cipher suites of an SSL context, for which Python's `ssl` has a method only from version 3.15 on.
 
-On CPython 3.11 to 3.14, OpenSSL's own function is called through ctypes. In all of those releases, the first field of an
+On CPython 3.14, OpenSSL's own function is called through ctypes. In that version, the first field of an
 `SSLContext` after the object header is its `SSL_CTX *`. Performs I/O: looks the function up in the loaded `_ssl` module.
 """
 

@@ -112,7 +112,7 @@ class AggregationTask(Struct, frozen=True):
         yield from select_documents(shard, self.query, scope, consume, _GROUPED_PER_STEP // (1 + len(inputs)))
         return (yield from grouper.take_states())
 
-    def _read_matches(self, shard: LocalShard, scope: KeyScope) -> Generator[Batch | Deferred | None, None, None]:
+    def _read_matches(self, shard: LocalShard, scope: KeyScope) -> Generator[Batch | Deferred | None]:
         """Yield the documents in `scope` that match the query, as batches of the properties that the plan reads.
 
         In between, None or a `Deferred` is yielded where the query may pause or must wait.

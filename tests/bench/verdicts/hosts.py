@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-FRAMEWORKS = ("django==5.2.20", "fastapi==0.170.9", "httpx==0.29.0")
+FRAMEWORKS = ("django==6.1.4", "fastapi==0.171.0", "httpx==0.29.0")
 
 
 @dataclass(frozen=True)

@@ -33,7 +33,7 @@ def test_certificate_is_verified_as_far_as_requested(tmp_path, verifies, is_sign
 
 @pytest.mark.parametrize("verifies", ["host", "authority"])
 def test_authority_without_key_usage_is_trusted_as_by_the_nodes(tmp_path, verifies):
-    """Since Python 3.13, the default context refuses such an authority."""
+    """Python's default context refuses such an authority."""
     certificates = create_certificates(tmp_path)
     certificates.use_plain_authority()
     server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

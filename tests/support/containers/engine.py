@@ -2,8 +2,8 @@
 
 Build machines may have the Docker client but no engine and no access to an image registry. The tests then start
 Debian's `dockerd` with its own directories and socket, and build the base image named in deploy/Dockerfile from the
-machine's Debian mirror. Machine-specific settings (mirror, certificates, pip index) are read at run time and never
-stored here. An engine that is already running is used as it is, and its existing images are never replaced.
+machine's Debian mirror and conda-forge. Machine-specific settings (mirror, certificates, pip index) are read at run time
+and never stored here. An engine that is already running is used as it is, and its existing images are never replaced.
 """
 
 from __future__ import annotations
@@ -31,8 +31,8 @@ from tests.support.processes.polling import GiveUp, until
 from tests.support.tools import ROOT
 
 DOCKERFILE = ROOT / "deploy" / "Dockerfile"
-PACKAGES = "python3,python3-venv,libpython3-dev,ca-certificates"
-"""Matches python:3.12-slim: Python with its headers, and no compiler."""
+PYTHON = f"python={(ROOT / '.python-version').read_text().strip()}"
+"""The package of conda-forge that matches the Dockerfile's base image: Python with its headers, and no compiler."""
 START_LIMIT_S = 60.0
 
 
@@ -66,7 +66,7 @@ def try_connect(url: str | None) -> docker.DockerClient | None:
         return None
     try:
         client.ping()
-    except (DockerException, OSError):
+    except DockerException, OSError:
         client.close()
         return None
     return client
@@ -218,17 +218,19 @@ def base_archive() -> Path:
 
     Building it takes about a minute.
 
-    Raises: MissingTool without root or debootstrap.
+    Raises: MissingTool without root, debootstrap or micromamba.
     """
     if shutil.which("debootstrap") is None:
         raise MissingTool("the base image cannot be pulled, nor made here: apt-get install debootstrap")
+    if shutil.which("micromamba") is None:
+        raise MissingTool("the base image cannot be pulled, nor made here: install micromamba")
     if os.geteuid() != 0:
         raise MissingTool("the base image cannot be pulled, and only root can make one: give the engine a registry")
     mirror, suite = debian_source()
     paths = ssl.get_default_verify_paths()
     bundle = Path(os.environ.get("SSL_CERT_FILE") or paths.cafile or "/etc/ssl/certs/ca-certificates.crt")
     certificates = bundle.read_bytes()
-    recipe = hashlib.sha256(b"\0".join([mirror.encode(), suite.encode(), PACKAGES.encode(), certificates])).hexdigest()
+    recipe = hashlib.sha256(b"\0".join([mirror.encode(), suite.encode(), PYTHON.encode(), certificates])).hexdigest()
     home = Path(os.environ.get("HASHSLOT_TEST_CACHE") or os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
     cache = home / "hashslot-tests"
     archive = cache / f"base-{suite}-{recipe[:16]}.tar"
@@ -237,11 +239,12 @@ def base_archive() -> Path:
     cache.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix="hashslot-base-") as directory:
         tree = Path(directory) / "root"
-        command = ["debootstrap", "--variant=minbase", f"--include={PACKAGES}", suite, str(tree), mirror]
+        command = ["debootstrap", "--variant=minbase", "--include=ca-certificates", suite, str(tree), mirror]
         made = subprocess.run(command, capture_output=True, text=True, check=False)
         if made.returncode:
             raise RuntimeError("debootstrap failed:\n" + "\n".join((made.stdout + made.stderr).splitlines()[-15:]))
         (tree / "etc/ssl/certs/ca-certificates.crt").write_bytes(certificates)
+        _install_python(tree)
         for unused in ("var/cache/apt/archives", "var/lib/apt/lists", "usr/share/doc", "usr/share/locale"):
             shutil.rmtree(tree / unused, ignore_errors=True)
         partial = archive.with_suffix(f".{os.getpid()}")
@@ -249,6 +252,13 @@ def base_archive() -> Path:
         subprocess.run(["tar", "-C", str(tree), *excluded, "-cf", str(partial), "."], check=True)
         partial.rename(archive)
     return archive
+
+
+def _install_python(tree: Path) -> None:
+    """Install Python into the root directory `tree`. Of its environment's programs, only `python3` gets on the PATH."""
+    places = ["--prefix", str(tree / "opt/python"), "--relocate-prefix", "/opt/python"]
+    subprocess.run(["micromamba", "create", "-q", "-y", "--always-copy", *places, "-c", "conda-forge", PYTHON], check=True)
+    (tree / "usr/local/bin/python3").symlink_to("/opt/python/bin/python3")
 
 
 def compose_commands() -> dict[str, list[str]]:

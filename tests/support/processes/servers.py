@@ -150,7 +150,7 @@ class ServerProcess:
         def holds_while_running() -> object:
             try:
                 return holds()
-            except (redis.ConnectionError, ConnectionError):
+            except redis.ConnectionError, ConnectionError:
                 if (status := self.process.poll()) is not None:
                     raise GiveUp(f"exit status {status}") from None
                 raise

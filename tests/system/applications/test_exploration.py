@@ -11,7 +11,7 @@ from tests.support.processes.environments import ensure_python_environment, is_i
 
 pytestmark = pytest.mark.real
 
-PACKAGES = ("redis==8.2.1", "rq==3.1.0", "huey==3.5.5", "limits==5.8.0")
+PACKAGES = ("redis==8.2.1", "rq==3.1.0", "huey==3.6.3", "limits==5.8.0")
 FINDINGS = (
     ("RQ has 2 jobs", "RPUSH rq:queue:default"),
     ("Huey has lost the job", ", through huey/storage.py:"),

@@ -27,7 +27,7 @@ def write_until_disconnected(port: int, number: int, acknowledged: dict[str, int
                 count += 1
                 client.set(f"{number}:{count % 500}", count)
                 acknowledged[f"{number}:{count % 500}"] = count
-        except (redis.RedisError, RedisClusterException, OSError):
+        except redis.RedisError, RedisClusterException, OSError:
             return
 
 

@@ -147,7 +147,7 @@ def _normalize(reply: Any) -> Any:
         return list(map(_normalize, reply))
     try:
         return f"{float(reply):.9g}"
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return str(reply)
 
 

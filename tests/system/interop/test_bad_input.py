@@ -137,7 +137,7 @@ def send_until_closed(sock: socket.socket, data: bytes, limit: int) -> int:
         while sent < limit:
             sock.sendall(data)
             sent += len(data)
-    except (ConnectionResetError, BrokenPipeError):
+    except ConnectionResetError, BrokenPipeError:
         return sent
     raise AssertionError(f"still connected after {sent} bytes")
 

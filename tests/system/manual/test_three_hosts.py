@@ -30,7 +30,7 @@ def test_cluster_on_three_hosts_survives_the_loss_of_one(tmp_path_factory):
         try:
             with hosts.entered(3), connect() as client:
                 values = [client.getset(key, value) for key, value in KEYS.items()]
-        except (redis.RedisError, redis.exceptions.RedisClusterException):
+        except redis.RedisError, redis.exceptions.RedisClusterException:
             return False
         assert values == list(KEYS.values())
         return True

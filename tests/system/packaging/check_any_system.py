@@ -124,7 +124,7 @@ def is_listening(port):
     try:
         with redis.Redis("127.0.0.1", port, retry=None) as client:
             return client.ping()
-    except (redis.ConnectionError, redis.TimeoutError):
+    except redis.ConnectionError, redis.TimeoutError:
         return False
 
 

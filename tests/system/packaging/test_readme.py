@@ -36,7 +36,7 @@ def checkout(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def test_all_three_start_commands_are_found() -> None:
-    assert [one.split()[0] for one in COMMANDS] == ["python3", "uvx", "uvx"]
+    assert [one.split()[0] for one in COMMANDS] == ["python3.14", "uvx", "uvx"]
 
 
 @pytest.mark.skipif(os.name != "posix", reason="is for a POSIX shell")

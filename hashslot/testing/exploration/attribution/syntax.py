@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import ast
 import functools
-import gc
 import linecache
 import warnings
 from types import CodeType
@@ -23,19 +22,9 @@ class CodeLine(NamedTuple):
 
 @functools.lru_cache(maxsize=64)
 def parse_source(source: str) -> ast.Module:
-    """Parse `source` without collecting garbage.
-
-    In some releases of Python 3.11 and 3.12, the parser raises SystemError if a destructor formats a traceback meanwhile,
-    as that of a failed asyncio task does.
-    """
-    was_enabled = gc.isenabled()
-    gc.disable()
-    try:
-        with warnings.catch_warnings(action="ignore"):
-            return ast.parse(source)
-    finally:
-        if was_enabled:
-            gc.enable()
+    """Parse `source`, without repeating the warnings that its import has given."""
+    with warnings.catch_warnings(action="ignore"):
+        return ast.parse(source)
 
 
 @functools.lru_cache(maxsize=1024)
@@ -43,7 +32,7 @@ def list_enclosing_statements(line: CodeLine) -> tuple[ast.stmt, ...]:
     """Return the statements that contain `line`, innermost first, or none if its file cannot be parsed."""
     try:
         tree = parse_source("".join(linecache.updatecache(line.path)))
-    except (SyntaxError, ValueError):
+    except SyntaxError, ValueError:
         return ()
     return tuple(reversed([node for node in ast.walk(tree) if isinstance(node, ast.stmt) and contains(node, line)]))
 

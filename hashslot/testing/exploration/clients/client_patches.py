@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import functools
 import inspect
 import sys
@@ -56,7 +55,7 @@ def wrap_methods(owners: Iterable[type], name: str, wrap: Callable[[type, Method
             if type(original) is FunctionType and not hasattr(original, "mock"):
                 wrapper = functools.wraps(original)(wrap(owner, original))
                 if inspect.iscoroutinefunction(original):
-                    _mark_coroutine_function(wrapper)
+                    inspect.markcoroutinefunction(wrapper)  # So that `unittest.mock` replaces it with an `AsyncMock`.
                 setattr(holder, attribute, wrapper)
                 patches.callback(_restore_method, owner, name, wrapper, original)
         yield
@@ -80,11 +79,3 @@ def _find_function(owner: type, name: str) -> tuple[object, str, Any]:
     while type(function) is not FunctionType and isinstance(function, FunctionType) and hasattr(function, "__wrapped__"):
         holder, name, function = function, "__wrapped__", function.__wrapped__
     return holder, name, function
-
-
-def _mark_coroutine_function(function: Any) -> None:
-    """Declare that `function` returns a coroutine, so that `unittest.mock` replaces it with an `AsyncMock`."""
-    if sys.version_info >= (3, 12):
-        inspect.markcoroutinefunction(function)
-    else:
-        function._is_coroutine = vars(asyncio.coroutines)["_is_coroutine"]

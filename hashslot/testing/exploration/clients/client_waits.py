@@ -220,6 +220,4 @@ def _list_timers(loop: Any) -> list[Any]:
 def _is_timeout_of(timer: Any, task: Any) -> bool:
     """Return whether `timer` cancels `task`, for `asyncio.timeout` or `asyncio.wait_for`."""
     name = getattr(timer._callback, "__name__", "")
-    if name == "_release_waiter":  # Python 3.11's `wait_for` waits for a future, which the timer or the task completes.
-        return any(getattr(callback, "args", None) == timer._args for callback, _ in task._callbacks or ())
     return name == "_on_timeout" and getattr(getattr(timer._callback, "__self__", None), "_task", None) is task

@@ -129,7 +129,7 @@ class ExploredSuite:
             yield
 
     @pytest.hookimpl(hookwrapper=True, trylast=True)
-    def pytest_runtestloop(self, session: pytest.Session) -> Generator[None, Any, None]:
+    def pytest_runtestloop(self, session: pytest.Session) -> Generator[None, Any]:
         """After the last test, rerun tests with injected faults within the time budget, if any, and report the findings."""
         outcome = yield
         if self.budget is None or self._config.getoption("collectonly"):

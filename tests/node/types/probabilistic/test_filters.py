@@ -102,7 +102,7 @@ def test_corrupted_headers_do_not_create_oversized_filters(at: int, byte: int, c
             else:
                 sizes = Cuckoo.from_header(damaged)[1]
                 assert sum(sizes) <= 512 * 1024 * 1024
-        except (BadDump, FilterTooLarge):
+        except BadDump, FilterTooLarge:
             continue
 
 
