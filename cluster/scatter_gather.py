@@ -17,15 +17,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from enum import Enum
-from typing import Generic, TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from hashslot.cluster.slotmap import SlotMap, bits_to_slots, slots_to_bits
 from hashslot.gossip.ids import NodeId
-
-T = TypeVar("T")
 
 RETRY_DELAY_MS = 20
 _REDIRECTS_MAX = 3
@@ -58,7 +55,7 @@ class ShardRequest(Struct, frozen=True):
     redirects: int = 0
 
 
-class ShardAnswer(Struct, Generic[T], frozen=True):
+class ShardAnswer[T](Struct, frozen=True):
     """A node's answer to a `ShardRequest`. Requested slots that no field names are asked for again later.
 
     Attributes:
@@ -95,7 +92,7 @@ def select_slots(slotmap: SlotMap, request: ShardRequest) -> int:
     return 0 if request.slots & ~available else request.slots
 
 
-def add_redirects(slotmap: SlotMap, request: ShardRequest, answer: ShardAnswer[T]) -> ShardAnswer[T]:
+def add_redirects[T](slotmap: SlotMap, request: ShardRequest, answer: ShardAnswer[T]) -> ShardAnswer[T]:
     """Return `answer` with redirects added for the requested slots that it does not cover.
 
     Each redirect names the slots' owner or their migration target, according to `slotmap`.
@@ -112,7 +109,7 @@ def add_redirects(slotmap: SlotMap, request: ShardRequest, answer: ShardAnswer[T
     )
 
 
-class Gathering(Generic[T]):
+class Gathering[T]:
     """The coordinator's state of one query. Each request that it returns must be reported to `on_answer` once.
 
     Attributes:

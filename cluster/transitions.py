@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from enum import Enum
-from typing import TypeVar
-
-StageT = TypeVar("StageT", bound=Enum)
 
 
-def checked_transition(table: Mapping[StageT, Collection[StageT]], current: StageT, following: StageT) -> StageT:
+def checked_transition[StageT: Enum](
+    table: Mapping[StageT, Collection[StageT]], current: StageT, following: StageT
+) -> StageT:
     """Return `following`, after asserting that it equals `current` or that `table` lists it as a successor of `current`."""
     assert following is current or following in table[current], f"illegal transition from {current} to {following}"
     return following

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from functools import lru_cache
 from ipaddress import ip_address
-from typing import TypeVar
 
 from msgspec import DecodeError, msgpack
 
@@ -14,7 +13,6 @@ from hashslot.gossip.ids import NodeId, is_id
 _IP_FIELD_BYTES = 46
 _MAX_NAME_BYTES = 255
 _LENGTH_BYTES = 4
-_StatusT = TypeVar("_StatusT")
 
 # Addresses and names are written to nodes.conf unquoted, where space, comma, '=' and newline are separators.
 _IP = re.compile(r"[0-9A-Za-z.:_%\-]*")
@@ -125,7 +123,7 @@ def pack_extension(status: object) -> bytes:
     return len(packed).to_bytes(_LENGTH_BYTES, "big") + packed
 
 
-def unpack_extension(data: bytes, kind: type[_StatusT], name: str) -> _StatusT:
+def unpack_extension[StatusT](data: bytes, kind: type[StatusT], name: str) -> StatusT:
     """Decode the result of `pack_extension`, which may be followed by padding, as a `kind`.
 
     Raises: CodecError, which calls the extension `name`, if it is malformed.

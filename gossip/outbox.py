@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Generic, TypeVar
 
 from hashslot.gossip.events import CloseLink, GossipEffect, Level, LinkId, Log, Persist, SendMessage
 from hashslot.gossip.messages import (
@@ -30,8 +29,6 @@ _TYPES: dict[type, MessageType] = {
     ModuleMessage: MessageType.MODULE,
 }
 
-ExtraEffectT = TypeVar("ExtraEffectT")
-
 
 def message_type(message: Message) -> MessageType:
     """Return the type under which `message` is counted in CLUSTER INFO."""
@@ -42,7 +39,7 @@ def message_type(message: Message) -> MessageType:
     return _TYPES[type(message)]
 
 
-class Outbox(Generic[ExtraEffectT]):
+class Outbox[ExtraEffectT]:
     """The effects of the current step, and the bus counters. `ExtraEffectT` covers the cluster layer's own effects."""
 
     def __init__(self) -> None:

@@ -15,7 +15,7 @@ import inspect
 import os
 from collections.abc import Callable, Iterator, Mapping
 from importlib import import_module
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 from weakref import WeakKeyDictionary
 
 import pytest
@@ -33,9 +33,7 @@ if TYPE_CHECKING:
     from hashslot.testing.servers import ManagedServers
     from hashslot.testing.standalone import Server
 
-ServersT = TypeVar("ServersT", bound="ManagedServers")
-ValueT = TypeVar("ValueT")
-Fixture = Callable[..., ValueT]
+type Fixture[ValueT] = Callable[..., ValueT]
 """A pytest fixture, with the type of the value that a test receives."""
 
 _COMMON_OPTIONS = {
@@ -508,7 +506,7 @@ def _get_session(config: pytest.Config) -> SessionServers:
     return SESSIONS[config]
 
 
-def _run_servers(
+def _run_servers[ServersT: ManagedServers](
     request: pytest.FixtureRequest,
     kind: Callable[..., ServersT],
     follow_time: bool | None,

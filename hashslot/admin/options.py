@@ -8,7 +8,7 @@ from __future__ import annotations
 import functools
 import sys
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -20,7 +20,6 @@ if TYPE_CHECKING:
     from hashslot.client.options import ConnectOptions, TlsOptions
     from hashslot.formats.addresses import ServerAddress
 
-CommandT = TypeVar("CommandT", bound=Callable[..., Any])
 
 INTERRUPTED_STATUS = 130
 
@@ -213,7 +212,9 @@ def exit_with_error(name: str, text: str, status: int) -> None:
     sys.exit(status)
 
 
-def combine_options(*options: Callable[[CommandT], CommandT]) -> Callable[[CommandT], CommandT]:
+def combine_options[CommandT: Callable[..., Any]](
+    *options: Callable[[CommandT], CommandT],
+) -> Callable[[CommandT], CommandT]:
     """Return one decorator that applies all the click `options`."""
 
     def decorate(function: CommandT) -> CommandT:

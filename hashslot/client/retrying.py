@@ -12,7 +12,7 @@ import time
 from abc import ABC, abstractmethod
 from collections import defaultdict, deque
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from msgspec import Struct, field
 
@@ -52,10 +52,7 @@ class RequestUnit(Struct, gc=False):
     replica: Address | None = None
 
 
-UnitT = TypeVar("UnitT", bound=RequestUnit)
-
-
-class _Lane(Struct, Generic[UnitT]):
+class _Lane[UnitT: RequestUnit](Struct):
     """The units that wait for one node, the setup requests that it has received, and whether a task is sending to it."""
 
     queue: deque[UnitT] = field(default_factory=deque)
@@ -63,7 +60,7 @@ class _Lane(Struct, Generic[UnitT]):
     is_draining: bool = False
 
 
-class RetryingClient(ABC, Generic[UnitT]):
+class RetryingClient[UnitT: RequestUnit](ABC):
     """Sends units to the owners of their slots. A subclass produces the units, and judges and counts their replies."""
 
     def __init__(self, pool: AsyncConnectionPool, *, timeout_s: float, retry_interval_s: float) -> None:

@@ -12,9 +12,7 @@ import sys
 from collections.abc import Coroutine
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from typing import Any, TypeVar
-
-ResultT = TypeVar("ResultT")
+from typing import Any
 
 if sys.platform == "linux":
 
@@ -56,7 +54,7 @@ async def finish_despite_cancel(coroutine: Coroutine[Any, Any, None]) -> None:
         raise
 
 
-def run_in_thread(coroutine: Coroutine[Any, Any, ResultT]) -> ResultT:
+def run_in_thread[ResultT](coroutine: Coroutine[Any, Any, ResultT]) -> ResultT:
     """Run `coroutine` and return its result. After Ctrl-C, cancel it and wait for its cleanup before raising.
 
     Raises: InterruptedWithResult if it returns although it was cancelled.

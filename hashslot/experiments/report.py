@@ -246,7 +246,7 @@ class ExperimentReport(Report):
         if any(_is_lower_bound(run, metric, prefix) for run in runs):
             text = _LOWER_BOUND + text
         if self.swept:
-            neighbours = [each for other, each in groups.items() if sum(map(ne, key, other)) == 1]
+            neighbours = [each for other, each in groups.items() if sum(map(ne, key, other, strict=False)) == 1]
             others = [collect_values(name, each) for each in neighbours]
         else:
             others = [collect_values(f"before_{metric}", runs)] if prefix else []
@@ -348,7 +348,7 @@ class ExperimentReport(Report):
 
     def _name_series(self, values: Sequence[Any]) -> str:
         """Return the legend text for the runs with `values` of the swept parameters."""
-        return ", ".join(map(format_legend_value, self.swept, values))
+        return ", ".join(map(format_legend_value, self.swept, values, strict=False))
 
     def _draw_over_time(self, title: str, metric: str) -> str:
         """Return a chart with a line for each run, and a bar for each phase during an event."""

@@ -4,14 +4,12 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, urlencode
 
 if TYPE_CHECKING:
     import redis
     import redis.asyncio
-
-ClientT = TypeVar("ClientT")
 
 
 def build_tls_options(files: Mapping[str, str]) -> dict[str, Any]:
@@ -67,7 +65,7 @@ class ClusterEndpoint(ABC):
         """The URL of the first reachable node, with any password: `redis://127.0.0.1:7000`."""
         return format_url(self.host, self.port, self.password, {})
 
-    def connect(self, client: Callable[..., ClientT], **options: Any) -> ClientT:
+    def connect[ClientT](self, client: Callable[..., ClientT], **options: Any) -> ClientT:
         """Create a client from any library whose constructor accepts `host`, `port` and `password` keywords.
 
         Args:

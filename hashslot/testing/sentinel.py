@@ -7,7 +7,6 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from hashslot.local.remote_control.messages import NodeHandle
-from hashslot.testing.endpoints import ClientT
 from hashslot.testing.options import DataLoader, Version, format_target
 from hashslot.testing.parts.assembly import ServerParts, assemble_parts
 from hashslot.testing.parts.clock import ServerClock
@@ -130,7 +129,7 @@ class SentinelGroup(ManagedServers):
 
         return self._create_client(Sentinel, options)
 
-    def _create_client(self, client: Callable[..., ClientT], options: dict[str, Any]) -> ClientT:
+    def _create_client[ClientT](self, client: Callable[..., ClientT], options: dict[str, Any]) -> ClientT:
         """Return an instance of redis-py's Sentinel class `client`, with the passwords and TLS files of this group."""
         self._parts.group.require_running()
         timeouts = {name: value for name, value in options.items() if name.startswith("socket_")}

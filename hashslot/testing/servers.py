@@ -17,7 +17,7 @@ from hashslot.local.remote_control.messages import NodeHandle
 from hashslot.node.access.launcher_login import CONTROL_USER
 from hashslot.node.state.adjustable_clock import ClockState
 from hashslot.testing.durations import Duration, convert_to_ms, convert_to_seconds
-from hashslot.testing.endpoints import ClientT, build_access_options, build_tls_options, close_client, format_url
+from hashslot.testing.endpoints import build_access_options, build_tls_options, close_client, format_url
 from hashslot.testing.options import DataLoader, Version, check_setting_names, format_settings, format_version
 from hashslot.testing.parts.assembly import ServerParts, assemble_parts
 from hashslot.testing.parts.clock import Moment, ServerClock
@@ -181,7 +181,7 @@ class ManagedServers(ABC):
         """The URL of the first reachable node, with any password and TLS files: `redis://127.0.0.1:7000`."""
         return format_url(self.host, self.port, self.password, self.tls_options)
 
-    def connect(self, client: Callable[..., ClientT], **options: Any) -> ClientT:
+    def connect[ClientT](self, client: Callable[..., ClientT], **options: Any) -> ClientT:
         """Create a client from any library whose constructor accepts `host`, `port` and `password` keywords.
 
         With TLS, it is also given `tls_options`.

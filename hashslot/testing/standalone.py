@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from hashslot.testing.endpoints import ClientT, format_login
+from hashslot.testing.endpoints import format_login
 from hashslot.testing.options import DataLoader, Version, format_target
 from hashslot.testing.servers import ManagedServers
 
@@ -95,7 +95,7 @@ class Server(ManagedServers):
 
         return self._create_client(Redis, options)
 
-    def _create_client(self, client: Callable[..., ClientT], options: dict[str, Any]) -> ClientT:
+    def _create_client[ClientT](self, client: Callable[..., ClientT], options: dict[str, Any]) -> ClientT:
         """Return an instance of the redis-py class `client`, on the Unix socket if there is one."""
         if not self._socket_path:
             return self.connect(client, **options)

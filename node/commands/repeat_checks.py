@@ -6,7 +6,7 @@ The checks run before the handlers, so a request is refused before it has alloca
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any
 
@@ -64,7 +64,7 @@ def _check_random_count(command: Command, ctx: Context, args: Args) -> None:
     value: Any = _get_value(ctx, args[1]) if count > FREE_USES else None
     if type(value) is not _SAMPLED_TYPES[command.name] or count > _COUNT_CHECKED_MAX:
         return
-    elements = value.id_by_name if type(value) is VectorSet else value.as_mapping()
+    elements: Mapping[bytes, Any] = value.id_by_name if type(value) is VectorSet else value.as_mapping()
     if count > FREE_USES * len(elements) > 0:
         size = sum(map(len, elements)) + (sum(map(len, elements.values())) if type(value) is Hash and len(args) > 3 else 0)
         if size * (count - FREE_USES * len(elements)) // len(elements) > REPEATED_BYTES_MAX:

@@ -8,13 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator
 from contextlib import closing
-from typing import TypeVar, cast
+from typing import cast
 
 from hashslot.node.keyspace.reachable import estimate_reachable_bytes
 from hashslot.node.native.choice import prefer_native
-
-Yielded = TypeVar("Yielded")
-Result = TypeVar("Result")
 
 count_allocated: Callable[[], int] = prefer_native("allocated_bytes", int)
 IS_ESTIMATED = count_allocated is int
@@ -85,7 +82,7 @@ class AccountGroup:
         self.active, self._allocated = account, allocated
         return previous
 
-    def run_uncharged(self, steps: Generator[Yielded, None, Result]) -> Generator[Yielded, None, Result]:
+    def run_uncharged[Yielded, Result](self, steps: Generator[Yielded, None, Result]) -> Generator[Yielded, None, Result]:
         """Run the generator `steps` without charging its allocations to the running query's memory account.
 
         This is for work that changes the node's own data, such as updating an index.

@@ -10,9 +10,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from types import MemberDescriptorType
-from typing import TypeVar
-
-_Class = TypeVar("_Class", bound=type)
 
 _declared: dict[str, str] = {}
 """A name in C -> its definition, for the modules imported so far."""
@@ -20,7 +17,7 @@ _compiled: dict[str, str] = {}
 """The same for the whole engine, as it was built. Empty on the Python engine."""
 
 
-def shared_slots(prefix: str, slots: str) -> Callable[[_Class], _Class]:
+def shared_slots[Class: type](prefix: str, slots: str) -> Callable[[Class], Class]:
     """Return a class decorator that lets C code read and write the `__slots__` attributes named in `slots`.
 
     The names are separated by spaces. In C, the class is called `PREFIX_CLASS`, and the attribute `name` or `_name` is
@@ -29,7 +26,7 @@ def shared_slots(prefix: str, slots: str) -> Callable[[_Class], _Class]:
     The decorator raises ImportError if `slots` disagrees with the class, or with what the native engine was built for.
     """
 
-    def check(cls: _Class) -> _Class:
+    def check(cls: Class) -> Class:
         """Return `cls` after checking that it has the `__slots__` attributes that C code uses. Raises ImportError if not."""
         existing = {
             name for base in cls.__mro__ for name, value in vars(base).items() if type(value) is MemberDescriptorType

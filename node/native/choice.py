@@ -13,13 +13,9 @@ import sys
 from collections.abc import Callable, Mapping
 from importlib import import_module
 from pathlib import Path
-from typing import TypeVar
 
 from hashslot.node.native.boundary import bind_engine
 from hashslot.node.native.compiled_modules import load_compiled_module, use_compiled_modules
-
-_T = TypeVar("_T")
-_Definition = TypeVar("_Definition", bound=Callable[..., object])
 
 _MODULE = "hashslot.node.native.core"
 _NATIVE_DIRECTORY = Path(__file__).parent
@@ -80,23 +76,23 @@ ENGINE = "native" if NATIVE else f"python ({FALLBACK_REASON})"
 """The engine's name for display: `native`, or `python` with the reason."""
 
 
-def prefer_native(name: str, fallback: _T) -> _T:
+def prefer_native[T](name: str, fallback: T) -> T:
     """Return the native engine's function or class `name`, or `fallback` on the Python engine.
 
     Raises: ImportError if the native engine was built before it had `name`.
     """
     if NATIVE and not hasattr(_core, name):
         raise ImportError(f"The native engine was built without {name}. Rebuild it with: python deploy/build_native.py")
-    chosen: _T = getattr(_core, name) if NATIVE else fallback
+    chosen: T = getattr(_core, name) if NATIVE else fallback
     return chosen
 
 
-def prefer_compiled(definition: _Definition) -> _Definition:
+def prefer_compiled[Definition: Callable[..., object]](definition: Definition) -> Definition:
     """Return the compiled form of a function or class of `cluster`, or `definition` itself on the Python engine.
 
     That package knows nothing of the engines, so it may have been imported before one was chosen.
     """
     if not NATIVE:
         return definition
-    compiled: _Definition = getattr(load_compiled_module(definition.__module__, str(_core.__file__)), definition.__name__)
+    compiled: Definition = getattr(load_compiled_module(definition.__module__, str(_core.__file__)), definition.__name__)
     return compiled

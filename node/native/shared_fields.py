@@ -8,15 +8,11 @@ bits. The subclasses initialize and document the attributes.
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 from hashslot.node.native.boundary import check_shared_fields
 from hashslot.node.native.choice import prefer_native
 
-_Class = TypeVar("_Class", bound=type)
 
-
-def _prefer_structure(declared: _Class) -> _Class:
+def _prefer_structure[Class: type](declared: Class) -> Class:
     """Return the native engine's C struct version of the class `declared`, or `declared` itself on the Python engine."""
     chosen = prefer_native(declared.__name__, declared)
     check_shared_fields(declared, chosen)

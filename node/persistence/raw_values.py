@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec import Struct
 
@@ -40,8 +40,6 @@ _FIRST_SPECIAL_SCORE = 253
 _JSON_WITH_SHARED_STRINGS = encode_type_id(json.TYPE_NAME, 5)
 _DICTIONARIES = encode_type_id("scdtype00", 1)
 _ENCODE_OPTIONS = SaveOptions(compress=False, version=RDB_VERSION_FIELD_EXPIRY)
-
-T = TypeVar("T")
 
 
 class RawValue(Struct, gc=False):
@@ -247,11 +245,11 @@ def _load_string(cursor: _SkippingCursor) -> RawValue:
 
 # Values with a structure of their own ---------------------------------------------------------------------------------
 
-_Reading = Generator[NeedMoreData, None, T]
+type _Reading[T] = Generator[NeedMoreData, None, T]
 """Moves a cursor past part of a value, and yields whenever it has to wait for more input."""
 
 
-def _read(cursor: _SkippingCursor, field: Callable[[_SkippingCursor], T]) -> _Reading[T]:
+def _read[T](cursor: _SkippingCursor, field: Callable[[_SkippingCursor], T]) -> _Reading[T]:
     """Read one item with `field(cursor)`, mark its bytes as consumed, and return it.
 
     This is a generator: whenever the input runs out, it yields the NeedMoreData and then tries again.

@@ -8,15 +8,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Collection, Hashable
-from typing import TypeVar
 
 from hashslot.node.protocol.errors import CommandError
 
 FREE_USES = 8
 REPEATED_BYTES_MAX = 256 << 20
 TOO_REPETITIVE = "ERR the request repeats more than 256 MB of data. Name each value once, or use a smaller count"
-
-T = TypeVar("T", bound=Hashable)
 
 
 def check_repeated_bytes(size: int) -> None:
@@ -28,12 +25,12 @@ def check_repeated_bytes(size: int) -> None:
         raise CommandError(TOO_REPETITIVE)
 
 
-def has_many_repeats(names: Collection[T]) -> bool:
+def has_many_repeats[T: Hashable](names: Collection[T]) -> bool:
     """Return whether any of `names` may occur more than `FREE_USES` times."""
     return len(names) > FREE_USES and len(names) - len(set(names)) >= FREE_USES
 
 
-def check_repeats(names: Collection[T], measure: Callable[[T], int]) -> None:
+def check_repeats[T: Hashable](names: Collection[T], measure: Callable[[T], int]) -> None:
     """Raise CommandError if `names` has so many duplicates that a request would process too much data repeatedly.
 
     `measure(name)` returns the size of the named value in bytes. The first `FREE_USES` uses of each name do not count.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from contextlib import closing
 from importlib import import_module
-from typing import Any, Generic
+from typing import Any
 
 from msgspec import Raw, Struct, msgpack
 
@@ -20,7 +20,7 @@ from hashslot.node.protocol.steps import Steps
 from hashslot.node.queries.catalog_exchange import fetch_newest_catalog
 from hashslot.node.queries.local_shard import LocalShard
 from hashslot.node.queries.peers import decode_request
-from hashslot.node.queries.tasks import KeyScope, ShardTask, T, TaskPostponed, run_task
+from hashslot.node.queries.tasks import KeyScope, ShardTask, TaskPostponed, run_task
 
 
 class GatherRequest(Struct, frozen=True, omit_defaults=True):
@@ -37,7 +37,7 @@ class GatherRequest(Struct, frozen=True, omit_defaults=True):
     may_postpone: bool = False
 
 
-class GatherReply(Struct, Generic[T], frozen=True, omit_defaults=True):
+class GatherReply[T](Struct, frozen=True, omit_defaults=True):
     """The reply to FT._GATHER: a `ShardAnswer`, or the task's `error`.
 
     `catalog` is the shard's, if that is newer.
@@ -97,7 +97,7 @@ def serve_request(shard: LocalShard, message: GatherRequest, task_modules: Mappi
     return msgpack.encode(reply)
 
 
-def answer_request(
+def answer_request[T](
     shard: LocalShard, request: ShardRequest, task: ShardTask[T], may_postpone: bool = False
 ) -> Steps[ShardAnswer[T]]:
     """Run `task` on the slots of `request` that this node serves, and name the nodes to ask for the others.
@@ -131,7 +131,7 @@ def _select_served_slots(shard: LocalShard, request: ShardRequest) -> int:
     return 0 if unavailable and request.role is Role.TARGET else slots ^ unavailable
 
 
-def _run_task(
+def _run_task[T](
     shard: LocalShard, request: ShardRequest, slots: int, task: ShardTask[T], may_postpone: bool
 ) -> Steps[ShardAnswer[T]]:
     """Run the query `task` on this node's keys in the bitmask `slots`, and return the answer.

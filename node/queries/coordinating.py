@@ -17,13 +17,13 @@ from hashslot.node.queries.answering import GatherReply, GatherRequest, answer_r
 from hashslot.node.queries.lanes import Lane
 from hashslot.node.queries.local_shard import LocalShard
 from hashslot.node.queries.peers import PeerCalls, check_patience, decode_reply, is_reachable, pause, wait_until_revealable
-from hashslot.node.queries.tasks import ShardTask, T
+from hashslot.node.queries.tasks import ShardTask
 from hashslot.node.state.node_io import PeerReply
 
 _POSTPONEMENT_MS = 100
 
 
-def gather_from_shards(shard: LocalShard, task: ShardTask[T], only_slot: int | None) -> Steps[list[T]]:
+def gather_from_shards[T](shard: LocalShard, task: ShardTask[T], only_slot: int | None) -> Steps[list[T]]:
     """Run the query `task` on all primaries of the cluster, or only for `only_slot`, and return their results.
 
     Slots that move or fail over meanwhile are retried, so that each key is covered once. This node may be a replica.
@@ -91,7 +91,7 @@ def _encode_request(shard: LocalShard, request: ShardRequest, task: ShardTask[An
     return [b"FT._GATHER", msgpack.encode(message)]
 
 
-def _read_reply(shard: LocalShard, request: ShardRequest, task: ShardTask[T], reply: PeerReply) -> ShardAnswer[T] | None:
+def _read_reply[T](shard: LocalShard, request: ShardRequest, task: ShardTask[T], reply: PeerReply) -> ShardAnswer[T] | None:
     """Decode another node's `reply` to its part of a distributed query. Return None if it has postponed the `task`.
 
     Raises: CommandError if the task has failed there, or the node refuses the request permanently.

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from hashslot.node.protocol.steps import Steps
 from hashslot.node.queries.local_shard import LocalShard
-from hashslot.node.queries.tasks import ALL_KEYS, ShardTask, T, run_task
+from hashslot.node.queries.tasks import ALL_KEYS, ShardTask, run_task
 
 
-def gather(shard: LocalShard, task: ShardTask[T], only_slot: int | None = None) -> Steps[list[T]]:
+def gather[T](shard: LocalShard, task: ShardTask[T], only_slot: int | None = None) -> Steps[list[T]]:
     """Run the query `task` on all shards, and return their results, which together cover each key exactly once.
 
     With `only_slot`, the keys of other slots may be left out. A shard may contribute several results, in any order. No

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from msgspec import DecodeError, msgpack
 
@@ -19,8 +19,6 @@ from hashslot.node.queries.lanes import Lane
 from hashslot.node.queries.local_shard import LocalShard
 from hashslot.node.state.node_io import NodeIO, PeerFailure, PeerReply
 
-Tag = TypeVar("Tag")
-
 POLL_INTERVAL_MS = 20
 _POLL_INTERVAL_MAX_MS = 500
 _PATIENCE_MARGIN_MS = 5000
@@ -31,7 +29,7 @@ _LOGIN_CODES = frozenset(("NOAUTH", "NOPERM", "WRONGPASS"))
 _LOGIN_REMEDY = ". Set masteruser and masterauth to a user with access to all keys and the @admin commands."
 
 
-class PeerCalls(Generic[Tag]):
+class PeerCalls[Tag]:
     """The requests that one query has sent to other nodes, each with a tag. Leaving its `with` block cancels them."""
 
     def __init__(self, shard: LocalShard, lane: Lane) -> None:

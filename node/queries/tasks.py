@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Any, ClassVar, Protocol, TypeVar
+from typing import Any, ClassVar, Protocol
 
 from msgspec import Struct
 
 from hashslot.node.protocol.steps import Steps
 from hashslot.node.queries.local_shard import LocalShard
-
-T = TypeVar("T")
-Result_co = TypeVar("Result_co", covariant=True)
 
 
 class KeyScope(Struct, frozen=True):
@@ -38,7 +35,7 @@ class TaskRestarted(Exception):
     """A task must begin again, because another index has taken the place of the one that it was reading."""
 
 
-class ShardTask(Protocol[Result_co]):
+class ShardTask[Result](Protocol):
     """The part of a query that runs where the keys are. It is a `Struct`, so that it can be sent to another node.
 
     It may be repeated, so it must be idempotent. Its class must be listed in `commands/search/internal.py`.
@@ -48,14 +45,14 @@ class ShardTask(Protocol[Result_co]):
     result_type: ClassVar[Any]
     """The type of its result, for decoding it with msgspec."""
 
-    def run(self, shard: LocalShard, scope: KeyScope) -> Steps[Result_co]:
+    def run(self, shard: LocalShard, scope: KeyScope) -> Steps[Result]:
         """Return the result for the keys of `shard` that are in `scope`.
 
         Raises: CommandError, which becomes the reply to the query.
         """
 
 
-def run_task(shard: LocalShard, task: ShardTask[T], scope: KeyScope) -> Steps[T]:
+def run_task[T](shard: LocalShard, task: ShardTask[T], scope: KeyScope) -> Steps[T]:
     """Run the query `task` on the local keys in `scope`, and return its result. Retry whenever it raises TaskRestarted."""
     while True:
         try:

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from itertools import pairwise
-from typing import Final, TypeVar
-
-T = TypeVar("T")
+from typing import Final
 
 REPL_AOF: Final = 1
 REPL_REPLICA: Final = 2
@@ -14,7 +12,7 @@ REPL_ALL: Final = REPL_AOF | REPL_REPLICA
 """The bits of `redis.set_repl`."""
 
 
-def select_for_target(commands: Sequence[T], changes: Sequence[tuple[int, int]], target: int) -> list[T]:
+def select_for_target[T](commands: Sequence[T], changes: Sequence[tuple[int, int]], target: int) -> list[T]:
     """Return those of `commands` that go to `target`, which is `REPL_AOF` or `REPL_REPLICA`.
 
     `changes` lists a script's calls of `redis.set_repl` as (index of the next command, new targets). Commands before the

@@ -14,7 +14,7 @@ from collections.abc import Collection, Iterable, Sequence
 from enum import IntEnum
 from heapq import nlargest, nsmallest
 from operator import itemgetter, mul, sub
-from typing import Any, TypeAlias
+from typing import Any
 
 from hashslot.node.native.boundary import shared_constant
 from hashslot.node.types.vector_graph import round_to_float32
@@ -117,7 +117,7 @@ class Matches:
         self.by_number = dict(zip(self.by_number, scores, strict=True))
 
 
-Domain: TypeAlias = "Matches | range"
+type Domain = Matches | range
 """The documents to consider."""
 
 

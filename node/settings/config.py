@@ -11,7 +11,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, TypeVar, overload
+from typing import TYPE_CHECKING, Any, overload
 
 from hashslot.node.settings.cluster import ClusterModeSettings, ReplicationSettings
 from hashslot.node.settings.data import FileSettings, MemorySettings, TlsSettings
@@ -24,7 +24,6 @@ from hashslot.node.text.glob import compile_glob
 if TYPE_CHECKING:
     from hashslot.node.settings.target import Target
 
-T = TypeVar("T")
 Listener = Callable[[Any], "str | None"]
 
 
@@ -100,7 +99,7 @@ class Config(
         return setting.format(self.__dict__[setting.attribute])
 
     @overload
-    def on_change(self, setting: Setting[T], listener: Callable[[T], str | None]) -> None:
+    def on_change[T](self, setting: Setting[T], listener: Callable[[T], str | None]) -> None:
         """Call `listener` with the new value whenever CONFIG SET changes `setting`. It can veto by returning a reason."""
 
     @overload

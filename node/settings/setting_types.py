@@ -9,7 +9,7 @@ Error messages match Redis 7 (`argument must be 'yes' or 'no'`), because clients
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, Generic, TypeVar, overload
+from typing import Any, overload
 
 from hashslot.node.base.version import EMULATED_RELEASES, EMULATED_VALKEY_RELEASES, choose_release
 from hashslot.node.text.numbers import (
@@ -22,8 +22,6 @@ from hashslot.node.text.numbers import (
     parse_memory,
     strtoll,
 )
-
-T = TypeVar("T")
 
 
 class SettingError(ValueError):
@@ -49,7 +47,7 @@ def quote(text: str) -> str:
     return f'"{"".join(parts)}"'
 
 
-class Setting(Generic[T]):
+class Setting[T]:
     """The declaration of one setting, whose value has the type `T`. `descriptions.py` says what each setting does.
 
     Args:

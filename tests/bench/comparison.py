@@ -5,14 +5,12 @@ from __future__ import annotations
 import statistics
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 from tests.bench.errors import BenchError
 from tests.bench.servers import OURS, PREVIOUS
 from tests.bench.tables import Cell, format_number, rate_against_target
 from tests.support.processes.servers import ServerProgram
 
-Item = TypeVar("Item")
 THROUGHPUT = "requests per second"
 """The only metric for which more is better."""
 MODES = {"standalone": False, "cluster": True}
@@ -37,13 +35,13 @@ class BenchPlan:
     def scale(self, count: int) -> int:
         return max(1, round(count * self.share))
 
-    def take_turns(self, items: Sequence[Item]) -> Iterator[Item]:
+    def take_turns[Item](self, items: Sequence[Item]) -> Iterator[Item]:
         """Yield all `items` once per round. A different one goes first in each round."""
         for number in range(self.rounds):
             yield from rotate(items, number)
 
 
-def rotate(items: Sequence[Item], round_number: int) -> list[Item]:
+def rotate[Item](items: Sequence[Item], round_number: int) -> list[Item]:
     """Return `items` in the order in which they take their turns in a round."""
     first = round_number % len(items)
     return [*items[first:], *items[:first]]

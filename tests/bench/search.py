@@ -69,7 +69,7 @@ class Corpus:
     def make_vector(self) -> bytes:
         start = self.random.randrange(len(self._noise) - DIMENSIONS)
         return array(
-            "f", map(float.__add__, self.random.choice(self.centers), self._noise[start : start + DIMENSIONS])
+            "f", map(float.__add__, self.random.choice(self.centers), self._noise[start : start + DIMENSIONS], strict=False)
         ).tobytes()
 
     def encode_writes(self, count: int) -> Iterator[bytes]:
@@ -249,7 +249,9 @@ def _measure_embeddings(plan: BenchPlan, dimensions: int, servers: list[BenchSer
         plan.show_status(row := f"{name}: {label}")
         expected = nearest if "KNN" in query else inside
         for server in servers:
-            found = sum(map(len, map(set.intersection, expected, _find_distances(server, query, vectors, radius))))
+            found = sum(
+                map(len, map(set.intersection, expected, _find_distances(server, query, vectors, radius), strict=False))
+            )
             results.add(f"recall in %, {row}", _RECALL, server.kind.name, 100 * found / sum(map(len, expected)))
         requests = [encode(*_search_embeddings(query, vector, radius, 10)) for vector in vectors]
         for server in plan.take_turns(servers):

@@ -83,7 +83,7 @@ def _load(servers: list[BenchServer], key: str, shape: str, size: int) -> None:
 def _is_close(one: Any, other: Any) -> bool:
     """Return whether two replies are equal, apart from the rounding of their numbers."""
     if isinstance(one, list) and isinstance(other, list):
-        return len(one) == len(other) and all(map(_is_close, one, other))
+        return len(one) == len(other) and all(map(_is_close, one, other, strict=False))
     with contextlib.suppress(TypeError, ValueError):
         return one == other or math.isclose(float(one), float(other), rel_tol=1e-6, abs_tol=1e-9)
     return False

@@ -13,7 +13,6 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from hashslot.admin.backup.changes import ChangedKeys
 from hashslot.admin.backup.download import SnapshotDownload
@@ -28,8 +27,6 @@ from hashslot.health.checks import format_slots
 from hashslot.health.observed import ObservedCluster
 
 WATCH_INTERVAL_S = 1.0
-
-T = TypeVar("T")
 
 
 def take_snapshot(
@@ -62,7 +59,7 @@ def take_snapshot(
     return RestoreSource(files, "a server", format_time(started_s), is_whole=True)
 
 
-def receive_snapshots(primaries: Primaries, jobs: Mapping[SnapshotDownload | ScanDownload, Callable[[], T]]) -> list[T]:
+def receive_snapshots[T](primaries: Primaries, jobs: Mapping[SnapshotDownload | ScanDownload, Callable[[], T]]) -> list[T]:
     """Run the `jobs` in parallel, each of which runs its download from one of `primaries`, and return their results.
 
     Raises: AdminError if a server fails or a slot moves; OSError.

@@ -7,14 +7,12 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from hashslot.node.base.hidden_passwords import mask_passwords
 
 if TYPE_CHECKING:
     from hashslot.formats.addresses import ServerAddress
-
-_Value = TypeVar("_Value")
 
 
 class ConsoleError(Exception):
@@ -287,7 +285,7 @@ def _apply_option(options: ConsoleOptions, argument: str, remaining: list[str]) 
     return name
 
 
-def _parse_value(parse: Callable[[str], _Value], text: str, is_redis_cli: bool) -> _Value:
+def _parse_value[Value](parse: Callable[[str], Value], text: str, is_redis_cli: bool) -> Value:
     """Return `parse(text)`. Like C's `atoi` and `atof`, redis-cli reads only the start of a number, and 0 if there is none.
 
     Raises: ValueError if `text` is invalid.

@@ -7,18 +7,16 @@ is equal. Comparing takes a small part of the time that building the reply does.
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable
-from typing import Any, TypeVar
+from typing import Any
 
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.node.protocol.resp import ReusedArray
-
-_T = TypeVar("_T")
 
 _entries: dict[tuple[Hashable, ...], tuple[object, Any]] = {}
 """The state and the result, by the function and its arguments, which have few combinations."""
 
 
-def build_cached(cluster: ClusterMachine, other_state: object, build: Callable[..., _T], *args: Hashable) -> _T:
+def build_cached[T](cluster: ClusterMachine, other_state: object, build: Callable[..., T], *args: Hashable) -> T:
     """Return `build(cluster.view(), *args)`, cached until the topology changes. The caller must not modify the result.
 
     The result may depend on the slots, and on the nodes' IDs, addresses, flags and shards. `other_state` must change
@@ -34,5 +32,5 @@ def build_cached(cluster: ClusterMachine, other_state: object, build: Callable[.
     if entry is None or entry[0] != state:
         reply: Any = build(cluster.view(), *args)
         entry = _entries[key] = state, ReusedArray(reply) if isinstance(reply, list) else reply
-    result: _T = entry[1]
+    result: T = entry[1]
     return result

@@ -5,16 +5,12 @@ Even in Redis 8 these commands come from a module, so their command group is "mo
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 from hashslot.node.kernels.scalars import parse_double
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import Args
 from hashslot.node.protocol.resp import Reply
 from hashslot.node.settings.modules import FilterSettings
 from hashslot.node.state.context import Context
-
-T = TypeVar("T")
 
 NOT_FOUND = "ERR not found"
 EXISTS = "ERR item exists"
@@ -40,7 +36,7 @@ def propagate_creation(ctx: Context, args: Args, reserve: bytes, *options: str |
             ctx.propagate(*args)
 
 
-def require_for_read(ctx: Context, key: bytes, kind: type[T], missing: str) -> T:
+def require_for_read[T](ctx: Context, key: bytes, kind: type[T], missing: str) -> T:
     """Return the value of type `kind` at `key`, for reading.
 
     Raises: CommandError with the text `missing` if the key does not exist, or WRONGTYPE if it holds another type.
@@ -51,7 +47,7 @@ def require_for_read(ctx: Context, key: bytes, kind: type[T], missing: str) -> T
     return value
 
 
-def require_for_write(ctx: Context, key: bytes, kind: type[T], missing: str) -> T:
+def require_for_write[T](ctx: Context, key: bytes, kind: type[T], missing: str) -> T:
     """Return the value of type `kind` at `key`, for changing in place.
 
     Raises: CommandError with the text `missing` if the key does not exist, or WRONGTYPE if it holds another type.

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import partial
-from typing import TypeVar
 
 import msgspec
 
@@ -20,8 +19,6 @@ from hashslot.node.rehearse.trace import Arrived, Breakpoint
 from hashslot.node.rehearse.tracer import RequestTracer, trace_command
 from hashslot.node.state.context import Context
 from hashslot.node.types.streams.stream import Stream
-
-_Decoded = TypeVar("_Decoded")
 
 
 def rehearse_trace(ctx: Context, args: Args) -> Reply:
@@ -80,7 +77,7 @@ def rehearse_trace(ctx: Context, args: Args) -> Reply:
     return OK
 
 
-def _decode(encoded: bytes, kind: type[_Decoded]) -> _Decoded:
+def _decode[Decoded](encoded: bytes, kind: type[Decoded]) -> Decoded:
     """Return the `kind` of object in the JSON text `encoded`. Raises: CommandError if it is invalid."""
     try:
         return msgspec.json.decode(encoded, type=kind)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct
 
@@ -36,7 +36,6 @@ The value must not change until the iterator is exhausted or, if it is a `ValueC
 called.
 """
 
-T = TypeVar("T")
 
 _CHUNK_BYTES = 32 * 1024
 
@@ -102,7 +101,7 @@ def snapshot_native_table(table: object, pairs: bool) -> FieldTableSnapshot | No
     )
 
 
-class RemainingItems(Generic[T]):
+class RemainingItems[T]:
     """The items of a container that have not been encoded yet. They are copied only if the container is about to change.
 
     The copy is a list: a list of a dict's keys takes a fifth of the memory of a dict copy (allocation dominates the

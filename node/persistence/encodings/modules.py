@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Generator, Iterable, Iterator
 from dataclasses import dataclass
 from struct import Struct
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from hashslot.node.binary.errors import NeedMoreData, RdbError
 from hashslot.node.binary.primitives import RdbCursor, encode_length, encode_string
@@ -19,8 +19,6 @@ from hashslot.node.persistence.encodings.base import RdbEncoding, ValueChunks, V
 from hashslot.node.persistence.options import SaveOptions
 
 TAG_MODULE_2 = 7
-
-T = TypeVar("T")
 
 
 class SplitString(NamedTuple):
@@ -30,7 +28,7 @@ class SplitString(NamedTuple):
     pieces: Iterable[bytes]
 
 
-Loading = Generator[None, None, T]
+type Loading[T] = Generator[None, None, T]
 """Builds a value from a `PartReader`, and yields whenever it has to wait for more input."""
 ModulePart = int | float | bytes | bytearray
 """Integers are 64-bit, signed or unsigned."""
@@ -241,7 +239,7 @@ class PartReader:
             raise RdbError("a module value has too many parts")
 
 
-def load_at_end(read: Callable[[PartReader], T]) -> Callable[[PartReader], Loading[T]]:
+def load_at_end[T](read: Callable[[PartReader], T]) -> Callable[[PartReader], Loading[T]]:
     """Wrap `read` as a module type's RDB loader, which waits for all of a value's data and then calls `read` once.
 
     Use this as `ModuleType.load` for values that are quick to build.

@@ -19,7 +19,7 @@ from hashslot.node.queries.local_shard import LocalShard
 from hashslot.node.queries.search.loading_budget import BatchTooLarge, LoadingBudget
 from hashslot.node.queries.search.nearest import NearestSearch
 from hashslot.node.queries.search.rows import BATCH_SIZE
-from hashslot.node.queries.tasks import KeyScope, ShardTask, T, TaskPostponed, TaskRestarted
+from hashslot.node.queries.tasks import KeyScope, ShardTask, TaskPostponed, TaskRestarted
 from hashslot.node.search import plan, scoring, syntax
 from hashslot.node.search.documents import Document, JsonDocument, load_all_fields, open_document
 from hashslot.node.search.graph_search import find_ranges
@@ -120,7 +120,7 @@ def check_definition(index: SearchIndex, fingerprint: bytes) -> None:
         raise CommandError(REDEFINED)
 
 
-def gather_from_index(shard: LocalShard, index: SearchIndex, task: ShardTask[T]) -> Steps[list[T]]:
+def gather_from_index[T](shard: LocalShard, index: SearchIndex, task: ShardTask[T]) -> Steps[list[T]]:
     """Run `task` on each shard that `index` covers, and return the results.
 
     Raises: CommandError if `gather` fails, or if the index has been redefined meanwhile.

@@ -8,10 +8,10 @@ slot migration, has to update the index, and none of them leaves the fast path f
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, TypeAlias
+from typing import Any
 from weakref import ref
 
-Label: TypeAlias = tuple[bytes, bytes]
+type Label = tuple[bytes, bytes]
 """A name and its value."""
 
 

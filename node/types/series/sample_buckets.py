@@ -7,12 +7,11 @@ from array import array
 from bisect import bisect_left
 from enum import IntEnum
 from itertools import compress
-from typing import TypeAlias
 
 from hashslot.node.native.choice import prefer_native
 from hashslot.node.types.series.sample_chunks import Samples
 
-Sample: TypeAlias = tuple[int, float]
+type Sample = tuple[int, float]
 
 
 class Aggregator(IntEnum):

@@ -10,13 +10,12 @@ from __future__ import annotations
 from array import array
 from collections.abc import Callable
 from struct import Struct
-from typing import TypeAlias
 
 from hashslot.node.native.choice import prefer_native
 
-Chunk: TypeAlias = bytes | bytearray
+type Chunk = bytes | bytearray
 """At least one sample. Only a bytearray can grow."""
-Samples: TypeAlias = "tuple[array[int], array[float]]"
+type Samples = tuple[array[int], array[float]]
 """Timestamps, and the value at each."""
 
 TIMESTAMP_MAX = (1 << 63) - 1

@@ -7,12 +7,12 @@ sampling and cursor scans directly.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from hashslot.node.native.core import FieldTable
 
-AnyFieldTable: TypeAlias = "dict[bytes, Any] | FieldTable"
+type AnyFieldTable = dict[bytes, Any] | FieldTable
 
 _PACKABLE_MAX = 512
 """A collection with at most this many entries may end up packed, which requires insertion order."""

@@ -8,17 +8,14 @@ from __future__ import annotations
 from abc import abstractmethod
 from collections.abc import Iterable, Iterator, MutableMapping
 from itertools import chain
-from typing import Self, TypeVar
+from typing import Self
 from zlib import crc32
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 _ID_PAGE_BITS = 10
 _NAME_PAGES = 1024
 
 
-class PagedDict(MutableMapping[K, V]):
+class PagedDict[K, V](MutableMapping[K, V]):
     """A mapping that iterates page by page, and in insertion order within a page."""
 
     __slots__ = ("_count", "_pages", "_shared")
@@ -84,7 +81,7 @@ class PagedDict(MutableMapping[K, V]):
         self._shared = None
 
 
-class IdDict(PagedDict[int, V]):
+class IdDict[V](PagedDict[int, V]):
     """A mapping whose keys are mostly consecutive integers. Keys that are added in ascending order keep that order."""
 
     __slots__ = ()
@@ -111,7 +108,7 @@ class IdDict(PagedDict[int, V]):
         self._get_writable_page(key >> _ID_PAGE_BITS)[key] = value
 
 
-class NameDict(PagedDict[bytes, V]):
+class NameDict[V](PagedDict[bytes, V]):
     """A mapping with many byte strings as keys. Its order is arbitrary, but the same in every process."""
 
     __slots__ = ()

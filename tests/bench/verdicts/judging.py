@@ -64,7 +64,7 @@ def format_table(judgements: Mapping[Cell, Judgement]) -> Iterator[str]:
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     rows.insert(1, tuple("-" * width for width in widths))
     for row in rows:
-        yield f"| {' | '.join(map(str.ljust, row, widths))} |"
+        yield f"| {' | '.join(map(str.ljust, row, widths, strict=False))} |"
     yield ""
     for cell, judgement in judgements.items():
         if judgement.verdict is Verdict.ERROR:

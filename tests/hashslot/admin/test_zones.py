@@ -25,7 +25,7 @@ def test_shards_are_spread_over_zones_and_check_warns_when_they_are_not(kind: st
         assert "warning" not in run("create", *nodes, "--replicas", 1, "--yes").output
         report = json.loads(run("check", nodes[0], "--json").output)
         zones = [node["zone"] for node in report["nodes"]]  # Each primary is followed by its replica.
-        assert sorted(zones[::2]) == ["a", "b", "c"] and all(map(str.__ne__, zones[::2], zones[1::2]))
+        assert sorted(zones[::2]) == ["a", "b", "c"] and all(map(str.__ne__, zones[::2], zones[1::2], strict=False))
         assert not [problem for problem in report["problems"] if problem["kind"].startswith("zone")]
 
         primary = next(

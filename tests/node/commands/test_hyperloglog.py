@@ -85,7 +85,7 @@ def test_merge_gives_the_bytes_of_raising_every_register_in_order(sparse_max: in
             hll.SparseWriter(buffer, 16_000).raise_register(first + rng.randrange(300), rng.randint(1, 2))
         for _ in range(rng.randrange(400)):
             values[first + rng.randrange(300)] = rng.randint(1, top)
-        expected, highest = buffer[:], bytes(map(max, hll.decode_registers(buffer), values))
+        expected, highest = buffer[:], bytes(map(max, hll.decode_registers(buffer), values, strict=False))
         collected = values[:]
         hll.collect_registers(collected, buffer)
         assert collected == highest

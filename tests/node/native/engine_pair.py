@@ -10,14 +10,12 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from itertools import takewhile
 from tempfile import TemporaryDirectory
-from typing import TypeVar
 
 from tests.support.engines.random_scripts import Script, Step
 from tests.support.tools import ROOT
 
 PlayResult = tuple[list[str], list[str]]
 """The output of each step, and the errors that the node logged."""
-Part = TypeVar("Part")
 
 _DIFF_CONTEXT = 300
 """The number of characters shown on each side of the first difference."""
@@ -110,7 +108,7 @@ class EnginePair:
         data = self._minimize_parts(data, lambda rest: [*script[:at], (name, number, rest), *script[at + 1 :]])
         return name, number, data
 
-    def _minimize_parts(self, parts: list[Part], build_script: Callable[[list[Part]], Script]) -> list[Part]:
+    def _minimize_parts[Part](self, parts: list[Part], build_script: Callable[[list[Part]], Script]) -> list[Part]:
         """Remove halves, quarters and so on from `parts` for as long as the script that `build_script` makes of them
         still fails.
         """

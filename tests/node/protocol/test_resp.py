@@ -162,7 +162,7 @@ def _is_same(read: Any, expected: Any) -> bool:
     if isinstance(expected, tuple):
         return bool(float(read) == expected[1])
     if isinstance(expected, list):
-        return isinstance(read, list) and len(read) == len(expected) and all(map(_is_same, read, expected))
+        return isinstance(read, list) and len(read) == len(expected) and all(map(_is_same, read, expected, strict=False))
     if isinstance(expected, dict):
         return read.keys() == expected.keys() and all(_is_same(read[key], item) for key, item in expected.items())
     return type(read) is type(expected) and bool(read == expected)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TypeVar
 from unittest.mock import patch
 
 from hashslot.node.native.choice import NATIVE
@@ -10,10 +9,8 @@ from tests.support.harness import Harness
 
 LIBRARY_KINDS = ("c", "lua") if NATIVE else ("lua",)
 
-AnyHarness = TypeVar("AnyHarness", bound=Harness)
 
-
-def start_lua(harness: AnyHarness, kind: str) -> AnyHarness:
+def start_lua[AnyHarness: Harness](harness: AnyHarness, kind: str) -> AnyHarness:
     """Start Lua on `harness` and return it. The native engine falls back to the kind "lua" without Lua's C API."""
     runner = harness.node.script_runner
     if NATIVE and kind == "lua":

@@ -104,7 +104,7 @@ def test_matcher_for_long_patterns_agrees_with_the_regular_expression(
 ) -> None:
     if pattern.strip(b"*"):
         matches = _LongPattern(pattern, nocase).matches
-        for text in (*parts, *map(bytes.__add__, parts, parts[1:]), pattern):
+        for text in (*parts, *map(bytes.__add__, parts, parts[1:], strict=False), pattern):
             assert matches(text) == match(pattern, text, nocase), text
 
 

@@ -4,20 +4,17 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 import redis
 
 from tests.support.patience import DeadlineExceeded, scale_timeout
-
-T = TypeVar("T")
 
 
 class GiveUp(Exception):
     """Raised by a condition that can no longer become true, for example because its process has exited."""
 
 
-def until(
+def until[T](
     holds: Callable[[], T],
     what: str,
     timeout_s: float = 20.0,

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any, TypeAlias
+from typing import Any
 
 import pytest
 
 from tests.support.processes.servers import start
 
-Client: TypeAlias = Any  # redis-py's own types say too little about replies
+type Client = Any  # redis-py's own types say too little about replies
 
 
 @pytest.fixture(scope="session")

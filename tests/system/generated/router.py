@@ -161,7 +161,7 @@ def _find_decisive_error(replies: list[Any]) -> ErrorReply | None:
 
 def _show_difference(where: str, actual: str, expected: str) -> str:
     """Return both texts from shortly before their first difference."""
-    start = max(0, sum(takewhile(bool, map(str.__eq__, actual, expected))) - 150)
+    start = max(0, sum(takewhile(bool, map(str.__eq__, actual, expected, strict=False))) - 150)
     return f"{where}: {actual[start : start + 400]}\noracle: {expected[start : start + 400]}"
 
 

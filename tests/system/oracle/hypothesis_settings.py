@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from hypothesis import HealthCheck, Phase, seed, settings
 
 from tests.support.oracle.oracle import EXAMPLES, SEED
 
-Test = TypeVar("Test", bound=Callable[..., Any])
 
-
-def seeded_settings(examples: int = EXAMPLES, *, shrink: bool = True) -> Callable[[Test], Test]:
+def seeded_settings[Test: Callable[..., Any]](examples: int = EXAMPLES, *, shrink: bool = True) -> Callable[[Test], Test]:
     """Return a decorator that applies these settings; put it above `@given`. `shrink` enables minimizing a failure."""
     limits = settings(
         max_examples=examples,

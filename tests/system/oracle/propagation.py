@@ -38,7 +38,7 @@ def check_propagation(servers: ReferenceServers, table: str, kind: str = "redis"
                 assert len(theirs) == len(ours), message
                 for their_command, our_command in zip(theirs, ours, strict=True):
                     assert len(their_command) == len(our_command) and all(
-                        map(_is_same_argument, their_command, our_command)
+                        map(_is_same_argument, their_command, our_command, strict=False)
                     ), message
         stream.capture(b"FLUSHALL")
     finally:

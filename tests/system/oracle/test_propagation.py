@@ -138,5 +138,7 @@ def test_propagation_matches(stream: ReplicationStreamReader, name: str) -> None
         theirs, ours = stream.capture(*request), recorder.capture(*request)
         assert len(theirs) == len(ours), f"{line.strip()}\ntheirs: {theirs}\nours:   {ours}"
         for theirs_command, ours_command in zip(theirs, ours, strict=True):
-            equal = len(theirs_command) == len(ours_command) and all(map(_is_same_argument, theirs_command, ours_command))
+            equal = len(theirs_command) == len(ours_command) and all(
+                map(_is_same_argument, theirs_command, ours_command, strict=False)
+            )
             assert equal, f"{line.strip()}\ntheirs: {theirs}\nours:   {ours}"
