@@ -47,7 +47,9 @@ await check("hash tags", async () => {
 });
 
 await check("crossslot", async () => {
-  await assert.rejects(cluster.mGet([many[0], many[1]]), /CROSSSLOT/);
+  const keys = [many[0], many[1]];
+  assert.deepEqual(await cluster.mGet(keys), await Promise.all(keys.map((key) => cluster.get(key)))); // The client splits it.
+  await assert.rejects(cluster.sUnion(keys), /CROSSSLOT/);
 });
 
 await check("scan", async () => {
