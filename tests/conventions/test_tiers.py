@@ -212,6 +212,7 @@ def test_second():
 def test_only_timeouts_of_real_processes_are_retried(tmp_path, mark, failure, second, options, is_retried):
     (tmp_path / ".venv").symlink_to(sys.prefix)
     (tmp_path / "pyproject.toml").touch()
+    (tmp_path / ".python-version").touch()
     (tmp_path / "test_a.py").write_text(FAILING_ONCE.format(mark=mark, failure=failure, second=second))
     script = f'source "$0"; flaky_report=flaky; run_tests ".venv/bin/python -m pytest {options} test_a.py"'
     command = ["bash", "-euo", "pipefail", "-c", script, ROOT / ".ci/common.sh"]

@@ -251,10 +251,10 @@ def test_value_deleted_while_being_written_is_not_retained(kind: type) -> None:
     held = getattr(value, store)
     is_read = NATIVE and kind in (Hash, ZSet)  # A native table is read in place, and passed to `free` at the end.
     references = getrefcount(held)
-    assert is_read or references == 3  # From the value, from `held`, and the argument.
+    assert is_read or references == 2  # From the value and from `held`.
     while not walk.finished:
         walk.step(1, 1)
     assert [one for one in freed if one is held] == [held] * is_read
     freed.clear()
     references = getrefcount(held)
-    assert references == 3
+    assert references == 2
