@@ -69,6 +69,10 @@ def observe_responses(on_response: ResponseHandler) -> Iterator[None]:
         patches.enter_context(_wrap_os_function("waitpid", partial(_wrap_waitpid, on_response)))
         patches.enter_context(_wrap_os_function("system", partial(_wrap_system, on_response)))
         if multiprocessing := find_imported_module("multiprocessing"):
+            if "forkserver" in multiprocessing.get_all_start_methods():  # Its children's statuses arrive through a pipe.
+                from multiprocessing.popen_forkserver import Popen
+
+                patches.enter_context(wrap_methods([Popen], "poll", partial(_wrap_poll, on_response)))
             patches.callback(multiprocessing.active_children)  # Collects the children that a failed test has not joined.
         yield
 
@@ -98,12 +102,12 @@ def _wrap_response(hook: _ResponseHook, on_response: ResponseHandler, owner: typ
 
 
 def _wrap_poll(on_response: ResponseHandler, owner: type, original: Method) -> Method:
-    """Wrap `Popen.poll`, which does not look up `os.waitpid`, so that it reports a process that has just exited."""
+    """Wrap a `Popen.poll` that does not look up `os.waitpid`, so that it reports a process that has just exited."""
 
-    def poll(process: subprocess.Popen[Any]) -> Any:
+    def poll(process: Any, *args: int) -> Any:
         """Call the original method, and then `on_response` if that has found the exit."""
         was_running = process.returncode is None
-        status = original(process)
+        status = original(process, *args)
         if was_running and status is not None:
             on_response(max(status, 0))
         return status

@@ -38,6 +38,9 @@ def main(r):
     except redis.RedisError:
         sys.exit("Redis is down")
 
+def take_at(port):
+    take(redis.Redis("127.0.0.1", port, retry=None))
+
 def redeem(r):
     return int(r.getdel("coupon"))
 
@@ -142,6 +145,13 @@ CORRECT = {
         child.start()
         os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOWAIT)
         assert r.exists("lock")
+        """,
+    "child of a fork server": """
+        port = r.get_connection_kwargs()["port"]
+        child = multiprocessing.get_context("forkserver").Process(target=shop.take_at, args=[port])
+        child.start()
+        child.join()
+        assert child.exitcode == 0
         """,
     "exit with a message": "shop.main(r)",
 }
