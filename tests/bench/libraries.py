@@ -23,7 +23,7 @@ from tests.support.processes.environments import ensure_node_modules, ensure_pyt
 
 PROGRAMS = Path(__file__).parent / "apps"
 PYTHON_PACKAGES = ("celery==5.7.0", "kombu==5.7.0", "dramatiq==2.2.1", "limits==5.8.0", "rq==3.1.0", "redis==7.4.1")
-NODE_PACKAGES = ("bullmq@6.9.0", "rate-limiter-flexible@11.7.1", "ioredis@5.9.2")
+NODE_PACKAGES = ("bullmq@6.9.14", "rate-limiter-flexible@11.10.0", "ioredis@6.2.0")
 TARGET = 1.0
 _ROUND_TIMEOUT_S = 45
 
@@ -77,7 +77,7 @@ def _install(library: Library) -> tuple[str, Path]:
     """Install the library unless it is cached, and return its program's interpreter and directory."""
     if library.program.endswith(".py"):
         return str(ensure_python_environment(PYTHON_PACKAGES)), PROGRAMS
-    require(shutil.which("npm"), "Node.js is missing: apt-get install nodejs npm")
+    require(shutil.which("npm"), "Node.js is missing: install version 26")
     directory = ensure_node_modules(NODE_PACKAGES)
     for program in PROGRAMS.glob("*.mjs"):  # Node.js resolves modules relative to the importing file.
         shutil.copy(program, directory)

@@ -68,11 +68,11 @@ APPS = {
     "langchain": App("langchain_app.py", SEARCH_PACKAGES),
     "redisvl": App("redisvl_app.py", SEARCH_PACKAGES, clustered=True),
     "redis-om": App("redis_om_app.py", ("redis-om>=1.2",)),
-    "bullmq": App("bullmq.mjs", ("bullmq@5",), clustered=True),
-    "bee-queue": App("bee-queue.mjs", ("bee-queue@1",)),
-    "rate-limiter-flexible": App("rate-limiter-flexible.mjs", ("rate-limiter-flexible@5", "ioredis@5"), clustered=True),
-    "redlock": App("redlock.mjs", ("redlock@5.0.0-beta.2", "ioredis@5"), clustered=True),
-    "ioredis": App("ioredis.mjs", ("ioredis@5",), clustered=True),
+    "bullmq": App("bullmq.mjs", ("bullmq@6", "ioredis@6"), clustered=True),
+    "bee-queue": App("bee-queue.mjs", ("bee-queue@2",)),
+    "rate-limiter-flexible": App("rate-limiter-flexible.mjs", ("rate-limiter-flexible@11", "ioredis@6"), clustered=True),
+    "redlock": App("redlock.mjs", ("redlock@5.0.0-beta.2", "ioredis@6"), clustered=True),
+    "ioredis": App("ioredis.mjs", ("ioredis@6",), clustered=True),
 }
 
 
