@@ -90,7 +90,7 @@ install_python() {
 # Give .venv all test tools, and the checkout with an up-to-date native engine.
 install_project() {
   install_python
-  [ -x .venv/bin/python ] || python3 -m venv .venv
+  [ -x ".venv/bin/python$python_version" ] || python3 -m venv --clear .venv
   [ -x .venv/bin/uv ] || .venv/bin/pip install -q uv
   .venv/bin/uv pip install -q -p .venv -c "$PIP_CONSTRAINT" -r pyproject.toml --extra test
   [ -x .venv/bin/hashslot ] || .venv/bin/uv pip install -q -p .venv -b "$PIP_CONSTRAINT" --no-deps -e .

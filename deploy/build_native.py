@@ -125,7 +125,7 @@ def find_compiler() -> list[str]:
     else:
         raise NativeBuildError("no C compiler was found when it was installed")
     if not Path(sysconfig.get_path("include"), "Python.h").exists():
-        raise NativeBuildError("Python's headers were missing when it was installed (Debian has them in python3-dev)")
+        raise NativeBuildError("Python's headers were missing when it was installed (see the package python3.14-dev)")
     return argv
 
 

@@ -34,7 +34,6 @@ _CERTIFICATE = re.compile(r"-----BEGIN ((?:TRUSTED |X509 )?CERTIFICATE)-----(.*?
 """The label and the body of a certificate. `openssl x509 -trustout` writes TRUSTED, and appends trust settings."""
 _EXPIRED, _NOT_YET, _WRONG_PURPOSE = 10, 9, 26  # OpenSSL's X509_V_ERR_CERT_* codes
 _DER_SEQUENCE = b"\x30"
-_PARTIAL_CHAIN = getattr(ssl, "VERIFY_X509_PARTIAL_CHAIN", 0x80000)
 _EXPIRY_WARNING_S = 14 * 86_400
 
 
@@ -172,7 +171,7 @@ def _set_ciphers(context: ssl.SSLContext, config: Config) -> None:
             raise TlsError(f"tls-ciphersuites {config.tls_ciphersuites}: OpenSSL does not support these suites") from None
         if not is_applied:
             raise TlsError(
-                "tls-ciphersuites cannot restrict the suites with this build of Python. Use Python 3.15, or set "
+                "tls-ciphersuites cannot restrict the suites with this build of Python. Set "
                 "`Ciphersuites = ...` in the OpenSSL configuration file named by OPENSSL_CONF"
             )
 
@@ -296,7 +295,7 @@ def _verify_own_certificate(
     if server is not None:
         verifier.load_cert_chain(config.tls_cert_file, config.tls_key_file, lambda: config.tls_key_file_pass)
     verifier.load_verify_locations(cadata=f"-----BEGIN CERTIFICATE-----{pem[2]}-----END CERTIFICATE-----")
-    verifier.verify_flags |= _PARTIAL_CHAIN
+    verifier.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     verifier.verify_mode = ssl.CERT_REQUIRED
     try:
         certificate = handshake_in_memory(verifier, context, verifier_is_server=server is not None)
