@@ -89,5 +89,6 @@ class LocalCluster:
             finally:
                 stop.set()
                 thread.join()
+        with self.connect() as client:  # mget_nonatomic does not follow slots that have left a removed node.
             assert written and not errors and all(client.mget_nonatomic(written))
         self.assert_complete()

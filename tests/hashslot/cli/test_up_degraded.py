@@ -275,7 +275,7 @@ def test_data_under_other_file_names_counts_without_nodes_conf(service):
 def test_old_copy_beside_the_directory_of_a_node_is_not_started(service):
     service.up("--port", service.port, "--nodes", 2)
     own = service.directory / str(service.port)
-    shutil.copytree(own, own.with_suffix(".bak"))
+    shutil.copytree(own, own.with_suffix(".bak"), ignore=shutil.ignore_patterns("*.tmp"))  # The node is running.
     service.fill()
     service.down()
     service.up()
