@@ -65,6 +65,7 @@ def web(function):
             status = urllib.request.urlopen(f"http://127.0.0.1:{server.server_port}").status
         except urllib.error.HTTPError as error:
             status = error.code
+            error.close()
         return status == 401
 """
 TEST = """
