@@ -8,7 +8,7 @@ import re
 import sys
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from types import TracebackType
 from typing import TextIO
 from unittest import SkipTest
@@ -55,8 +55,9 @@ class Run:
         self.result, self._raises, self._limit_s, self._earlier = RunResult(plan), raises, limit_s, earlier
         self._signals = ExitStack()
         self._pid = os.getpid()
+        self.has_called_explore = False
         self.has_own_blocks = False
-        """Whether the test has called `explore`."""
+        """Whether the test has also entered the block that `explore` returns."""
         self.whole_body = ExitStack()
         """The blocks around the whole test."""
         self.deferred_error: Exception | None = None
@@ -105,9 +106,16 @@ class Run:
         return block
 
 
+def explore_block(target: ExplorationTarget, options: ExploreOptions, allow: AllowedErrors) -> AbstractContextManager[None]:
+    """Implement `servers.explore()`. The call is recorded, so that a test fails if it never enters the block."""
+    if RUN_GETTERS:
+        RUN_GETTERS[-1]().has_called_explore = True
+    return _trace_block(target, options, allow)
+
+
 @contextmanager
-def explore_block(target: ExplorationTarget, options: ExploreOptions, allow: AllowedErrors) -> Iterator[None]:
-    """Implement `with servers.explore():` by tracing the block's requests and injecting the current run's faults.
+def _trace_block(target: ExplorationTarget, options: ExploreOptions, allow: AllowedErrors) -> Iterator[None]:
+    """Trace the requests of a `with servers.explore():` block, and inject the current run's faults.
 
     After a fault, exceptions that match `allow` are suppressed.
 

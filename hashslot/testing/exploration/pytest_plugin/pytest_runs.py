@@ -69,7 +69,7 @@ class ExploredTest(RepeatedTest):
         has_failed = call.excinfo is not None or self.run.result.error is not None or is_failed_by_plugin(report, call)
         if has_failed and not self.run.result.has_raised_injected_error:
             return None
-        if self.run.has_own_blocks or self._replay:
+        if self.run.has_called_explore or self.run.has_own_blocks or self._replay:
             return self._explore_now(call, session, is_whole_body=False)
         if any(block.has_own_faults for block in blocks):
             return build_unexplored_outcome("Not explored, because the test injects faults or resets the servers.")
@@ -111,6 +111,8 @@ class ExploredTest(RepeatedTest):
 
     def _explore(self, session: SessionServers | None) -> None:
         """Rerun the test with each planned fault. Fail it if the runs find a problem, or skip it if they are incomplete."""
+        if self.run.has_called_explore and not self.run.has_own_blocks:
+            raise ExplorationError("explore() has no effect without a block. Put the code below `with servers.explore():`.")
         if session is not None and not session.isolates:
             raise ExplorationError("An exploration must reset the servers. Run it without --hashslot-no-isolation.")
         if self._replay and not self.run.result.has_fired:

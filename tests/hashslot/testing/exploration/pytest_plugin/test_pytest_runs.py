@@ -309,6 +309,13 @@ def test_garbage_and_warnings_of_a_run_reach_neither_later_runs_nor_the_report(r
     result.assert_outcomes(passed=1, warnings=1)
 
 
+@pytest.mark.parametrize("options", [(), ("--hashslot-explore",)])
+def test_call_of_explore_without_a_block_fails(run, options):
+    run.makepyfile("def test_bare(redis_node, redis_node_proc):\n    redis_node_proc.explore()\n    redis_node.set('a', 1)")
+    result = run.runpytest_inprocess(*options)
+    result.stdout.fnmatch_lines(["*explore() has no effect without a block*", "*1 failed*"])
+
+
 def test_replay_shows_its_warning(run):
     run.makeconftest(CONFTEST)
     run.makepyfile(test_old="def test_count(client):\n    client.incr('n') and client.expire('n', 60)")
