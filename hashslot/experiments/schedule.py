@@ -199,7 +199,7 @@ def check_load(load: LoadSpec, replicas: int) -> None:
     if not load.rate:
         raise ScenarioError("rate must be at least 1, because the load's requests do the measuring.")
     if load.replica_reads and not replicas:
-        raise ScenarioError("Reads from replicas need a replica. Set replicas=1.")
+        raise ScenarioError("Reads from replicas need a replica. Set replicas=1, or run replicas=0 without replica-reads.")
 
 
 def _describe_step(step: ScheduledStep) -> str:
