@@ -49,8 +49,8 @@ _SAMPLES_PER_STATS_POLL = 5
 _IDLE_AFTER_S = 5.0
 """The cluster counts as idle after this long without events."""
 _REQUEST_TIMEOUT_S = 1.0
-_UNRESPONSIVE_TIMEOUT_S = 0.25
-"""The timeout for a silent node that its peers have flagged too, so that it does not delay sampling the others."""
+_SILENT_WAIT_S = 0.25
+"""How long a sample waits for a node that did not reply last time. A longer wait would add to the length of an outage."""
 _SLOT_STATS_INTERVAL_RANGE_S = (5.0, 30.0)
 """The minimum and maximum interval between polls of the slot statistics."""
 _MIGRATION_INTERVAL_RANGE_S = (0.2, 5.0)
@@ -104,6 +104,8 @@ class ClusterMonitor:
         """The time of the most recent event."""
         self._views: dict[Address, tuple[NodesReply, ClusterInfoSample]] = {}
         """The latest CLUSTER NODES and CLUSTER INFO of each node that has replied."""
+        self._view_polls: dict[Address, asyncio.Task[None]] = {}
+        """The latest poll of each node. That of a silent node outlasts its sample, so that a slow reply still counts."""
         self._infos: dict[str, dict[str, str]] = {}
         """The fields of each node's latest INFO, by ID."""
         self._migrations: dict[str, dict[int, tuple[str, str]]] = {}
@@ -201,7 +203,7 @@ class ClusterMonitor:
         Raises: ClusterNotFoundError if that node does not respond or is not a cluster node.
         """
         for _ in range(2):  # The first pass polls only the entry node, which lists the others.
-            self.sample = await self._take_sample(_REQUEST_TIMEOUT_S)
+            self.sample = await self._take_sample(waits_for_all=True)
         if not self.sample.nodes:
             host, port = self._entry
             cause = self.errors.get(self._entry) or "; ".join(self.errors.values())
@@ -269,64 +271,61 @@ class ClusterMonitor:
         async with self._sampling:
             before, self.sample = self.sample, await self._take_sample(briefly=briefly)
             if before.nodes.keys() != self.sample.nodes.keys():
-                self.sample = await self._take_sample(_REQUEST_TIMEOUT_S)  # A new node has not been polled yet.
+                self.sample = await self._take_sample(waits_for_all=True)  # A new node has not been polled yet.
                 self._update_members()
             self._record_events(detect_events(before, self.sample))
             self._record_events(self._metrics.on_sample(before, self.sample))
 
-    async def _take_sample(self, silent_s: float = _UNRESPONSIVE_TIMEOUT_S, *, briefly: bool = False) -> ClusterSample:
+    async def _take_sample(self, *, waits_for_all: bool = False, briefly: bool = False) -> ClusterSample:
         """Query all known nodes concurrently with CLUSTER NODES and CLUSTER INFO, and return the merged cluster state.
 
-        `silent_s` is the timeout for flagged nodes that did not respond last time. With `briefly`, a node that answers a
-        PING is assumed to have the same replies as before.
+        The nodes that did not respond last time get only a short wait, unless `waits_for_all` is true. With `briefly`, a
+        node that answers a PING is assumed to have the same replies as before.
         """
         for node, item in self.sample.nodes.items():
             self._connections.access.add_announced_name(self.get_address(node), item.entry.hostname)
-        timeouts = {
-            self.get_address(node): silent_s if item.flags and not item.is_responding else _REQUEST_TIMEOUT_S
-            for node, item in self.sample.nodes.items()
-        }
-        polls = [self._poll_view(*item, briefly) for item in (timeouts or {self._entry: _REQUEST_TIMEOUT_S}).items()]
-        replies = [item for item in await asyncio.gather(*polls) if item is not None]
+        polls = {}
+        for address in [self.get_address(node) for node in self.sample.nodes] or [self._entry]:
+            poll = self._view_polls.get(address)
+            polls[address] = asyncio.create_task(self._poll_view(address, briefly)) if poll is None or poll.done() else poll
+        self._view_polls = polls
+        responding = set(self._views)
+        await asyncio.wait(polls.values(), timeout=_SILENT_WAIT_S)
+        for address, poll in polls.items():
+            if waits_for_all or address in responding or poll.done():
+                await asyncio.shield(poll)  # The next sample may share it.
+        replies = [self._views[address] for address in polls if address in self._views]
         moving = {slot: route for migrations in self._migrations.values() for slot, route in migrations.items()}
         return build_sample(self.now_s, replies, self.sample, moving)
 
-    async def _poll_view(
-        self, address: Address, timeout_s: float, briefly: bool
-    ) -> tuple[NodesReply, ClusterInfoSample] | None:
-        """Return the parsed CLUSTER NODES and CLUSTER INFO of the node at `address`, or None on an error or a timeout.
+    async def _poll_view(self, address: Address, briefly: bool) -> None:
+        """Store the parsed CLUSTER NODES and CLUSTER INFO of the node at `address`, or drop them on an error or a timeout.
 
-        The node's previous replies are returned instead if it answers a PING and `briefly` is true. They are also returned
-        if it is late but has served a client in the second half of `timeout_s`, as happens on a busy machine.
+        The node's previous replies are kept if it answers a PING and `briefly` is true. They are also kept if it is late
+        but has served a client in the second half of the timeout, as happens on a busy machine.
         """
         began_s = time.monotonic()
         try:
+            connection = self._connections.get_connection(address)
             if briefly and address in self._views:
-                await self._connections.get_connection(address).execute_all(
-                    [("PING",)], timeout_s
-                )  # An error reply also shows that it is alive.
-                return self._views[address]
-            nodes, info = await self._connections.get_connection(address).execute_all(
-                [("CLUSTER", "NODES"), ("CLUSTER", "INFO")], timeout_s
-            )
+                await connection.execute_all([("PING",)], _REQUEST_TIMEOUT_S)  # An error reply also shows that it is alive.
+                return
+            nodes, info = await connection.execute_all([("CLUSTER", "NODES"), ("CLUSTER", "INFO")], _REQUEST_TIMEOUT_S)
             for reply in (nodes, info):
                 if isinstance(reply, NodeReplyError):
                     raise reply
-            result = (
+            self._views[address] = (
                 fill_in_host(parse_nodes_reply(reply_to_text(nodes)), address[0]),
                 parse_cluster_info(parse_info_fields(info)),
             )
-            self._views[address] = result
             self.errors.pop(address, None)
-            return result
         except (NoReplyError, NodeReplyError, NodesReplyError) as error:
             if "certificate" in str(error) and str(error) != self.errors.get(address):  # The node would only seem dead.
                 self._record_events([LabEvent(self.now_s, "error", str(error))])
             self.errors[address] = str(error)
             served_s = max(self._load_generator.served_s.get(address, 0.0), self._writes.get_served_s(address))
-            if served_s <= began_s + timeout_s / 2:
+            if served_s <= began_s + _REQUEST_TIMEOUT_S / 2:
                 self._views.pop(address, None)
-            return self._views.get(address)
 
     async def _poll_all_stats(self) -> None:
         """Fetch INFO and DBSIZE from all responding nodes concurrently, and update each node's metrics."""

@@ -26,12 +26,13 @@ SPEEDUP = 20
 
 
 class FakeNodes:
-    """Replaces the connection pool with three fake nodes. Ports in `silent` do not respond."""
+    """Replaces the connection pool with three fake nodes. Ports in `silent` fail at once, and those in `held` wait."""
 
     def __init__(self) -> None:
         self.access = ConnectOptions()
         self.request_counts: Counter[str] = Counter()
         self.silent: set[int] = set()
+        self.held: dict[int, asyncio.Event] = {}
         self.infos = {7000: "role:master", 7001: "role:master", 7002: "role:slave master_link_status:up"}
 
     def get_connection(self, address: Address) -> _FakeConnection:
@@ -48,6 +49,8 @@ class _FakeConnection:
     async def execute_all(self, requests: Sequence[Sequence[Any]], timeout_s: float) -> list[Any]:
         if self._port in self._nodes.silent:
             raise NoReplyError("no answer")
+        if self._port in self._nodes.held:
+            await self._nodes.held[self._port].wait()
         return [self._reply(" ".join(command)) for command in requests]
 
     def _reply(self, command: str) -> bytes:
@@ -110,6 +113,26 @@ def test_late_poll_is_an_outage_only_if_the_node_serves_no_client_meanwhile(serv
         client.served_s["127.0.0.1", 7000] = time.monotonic() + served_in_s
         await watcher._refresh(briefly=False)
         assert watcher.sample.unserved_ranges == unserved
+
+    asyncio.run(run())
+
+
+def test_silent_node_does_not_hold_up_a_sample_and_its_slow_reply_still_counts() -> None:
+    async def run() -> None:
+        nodes = FakeNodes()
+        client = LoadGenerator(AsyncConnectionPool(ConnectOptions()), parse_load("none"), random.Random(1))
+        watcher = ClusterMonitor(("127.0.0.1", 7000), nodes, client, LostWriteCounter(ConnectOptions()), print)
+        await watcher.connect()
+        nodes.silent.add(7000)
+        await watcher.poll()
+        nodes.silent.clear()
+        nodes.held[7000] = asyncio.Event()
+        await watcher.poll()
+        assert watcher.sample.unserved_ranges == [(0, 9999)]
+        nodes.held[7000].set()
+        nodes.held[7000] = asyncio.Event()  # Only the request of the earlier sample gets a reply.
+        await watcher._refresh(briefly=False)
+        assert watcher.sample.unserved_ranges == []
 
     asyncio.run(run())
 
