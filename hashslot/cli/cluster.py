@@ -64,7 +64,14 @@ class _LocalCommand(click.Command):
             if not ctx.allow_interspersed_args:
                 index = len(args) - len(positional)
             args = [*args[:index], address, *args[index:]]
-        return super().parse_args(ctx, args)
+        try:
+            return super().parse_args(ctx, args)
+        except click.BadParameter as error:
+            is_ambiguous = not address and self._position < len(positional) < len(self._arguments)
+            if is_ambiguous and isinstance(error.param, click.Argument):
+                hint = "An argument with a colon or only digits counts as CLUSTER. If it is not, give the address too."
+                raise click.UsageError(f"{error.format_message()}\n{hint}", ctx) from None
+            raise
 
     def _split(self, ctx: click.Context, args: list[str]) -> tuple[dict[str, Any], list[str]]:
         """Return the unconverted options and the positional arguments in `args`."""

@@ -48,6 +48,8 @@ def test_subcommands_need_no_address_password_or_certificate():
     run("cluster", "set-timeout", "5s")
     assert "rejected the password" in run("cluster", "check", "-a", "wrong", status=1)
     assert "Missing argument 'NODE'" in run("cluster", "del-node", port, "--yes", status=2)
+    for name in ("20270108", "saved-12:30"):
+        assert "counts as CLUSTER" in run("cluster", "backup", name, status=2)
     run("down")
     assert "with 1 key." in run("up", "--detach", "--dir", "data")
 
