@@ -264,6 +264,15 @@ def test_applications_do_not_notice_a_new_password_although_its_rotation_is_inte
     checkout.assert_serves_data(shards=3)
     checkout.run("docker compose exec node-0 hashslot cluster check")
 
+    # A node rejects the revoked password. The script must then accept the correction.
+    variables = {"HASHSLOT_SYNC": "true", "HASHSLOT_PASSWORD": "new-secret"}
+    checkout.set_variables(**variables, HASHSLOT_NEW_PASSWORD=f"'{old}'")
+    output = checkout.run("deploy/rotate_password accept || docker compose logs node-0")
+    assert "has been revoked" in output and "HASHSLOT_NEW_PASSWORD" in output
+    checkout.set_variables(**variables, HASHSLOT_NEW_PASSWORD="third")
+    checkout.run("deploy/rotate_password accept")
+    assert [len(list_accepted(password)) for password in (old, "new-secret", "third")] == [0, 6, 6]
+
 
 def test_node_needs_its_password_variable_until_the_password_is_removed(checkout):
     checkout.set_variables(HASHSLOT_PASSWORD="secret")
