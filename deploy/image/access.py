@@ -16,14 +16,7 @@ import msgspec
 
 from deploy.healthcheck import YES_SPELLINGS
 from deploy.image.modes import find_directory
-from deploy.image.variables import (
-    NO_PASSWORD,
-    REUSE_PASSWORD,
-    ROTATION_VARIABLES,
-    ContainerConfigError,
-    list_set_variables,
-    read_flag,
-)
+from deploy.image.variables import NO_PASSWORD, REUSE_PASSWORD, ContainerConfigError, list_set_variables, read_flag
 from hashslot.local.errors import LaunchError
 from hashslot.local.launching.node_options import list_option_names, may_restrict_default_user, share_includes
 from hashslot.node.base.files import write_atomically
@@ -97,8 +90,7 @@ def _decide(stored: Protection, config: Config, environ: Mapping[str, str], expo
         exposure = f"HASHSLOT_ADDRESS is {address}"
     is_waived, may_reuse = read_flag(environ, NO_PASSWORD), read_flag(environ, REUSE_PASSWORD)
     source = "the Secret `hashslot`" if environ.get("KUBERNETES_SERVICE_HOST") else "under Compose, in .env"
-    variables = " or ".join(["HASHSLOT_PASSWORD", *list_set_variables(environ, ROTATION_VARIABLES)])
-    remedies = Remedies(f"{variables} ({source})", f"{NO_PASSWORD}=yes", f"{NO_PASSWORD}=yes", f"{REUSE_PASSWORD}=yes")
+    remedies = Remedies(f"HASHSLOT_PASSWORD ({source})", f"{NO_PASSWORD}=yes", f"{NO_PASSWORD}=yes", f"{REUSE_PASSWORD}=yes")
     with _translate_errors():
         return decide_protection(
             stored, config, remedies, may_remove=is_waived, may_reuse=may_reuse, exposure="" if is_waived else exposure

@@ -217,7 +217,7 @@ def test_refusal_by_a_server_ends_the_run_with_its_reason(kind):
 def test_guides_comparison_runs_as_printed(tmp_path):
     (block,) = (each for each in shell_blocks("docs/experiments.md") if each.marker == "measure")
     subprocess.run([sys.executable, "-m", *block.text.split()], cwd=tmp_path, check=True)
-    rows = csv.DictReader((tmp_path / "runs.csv").read_text().splitlines())
+    rows = csv.DictReader((tmp_path / "resharding.csv").read_text().splitlines())
     assert [(row["method"], row["slots_moved"], row["lost"]) for row in rows] == [
         ("atomic", "4096", "0"),
         ("classic", "4096", "0"),
