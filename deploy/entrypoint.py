@@ -124,7 +124,8 @@ def prepare_member(arguments: Sequence[str], variables: Variables) -> list[str]:
             "and change the password in that user's rules."
         )
     options |= rotation
-    access.protect_member(parse_options([*format_arguments(options), *arguments], {}), directory, environ)
+    settings = parse_options([*format_arguments(options), *arguments], {})
+    access.protect_member(settings, directory, environ, is_rotating=bool(rotation))
     # deploy/rotate_password reads the second field.
     write_target({"check": members.choose_health_check(config), "own_users": "yes" if has_own_users else "no"})
     options |= members.prepare_member(config, hostname, directory) | {"keep-changes": "yes"}

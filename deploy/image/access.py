@@ -41,8 +41,10 @@ def _translate_errors() -> Iterator[None]:
         raise ContainerConfigError(str(error)) from None
 
 
-def protect_member(config: Config, directory: Path, environ: Mapping[str, str]) -> None:
+def protect_member(config: Config, directory: Path, environ: Mapping[str, str], *, is_rotating: bool = False) -> None:
     """Check that the member with `config` may start on the volume `directory`, and store its protection there.
+
+    `is_rotating` says that `config` has the two passwords of deploy/rotate_password.
 
     Raises: ContainerConfigError if it may not; OSError if the file cannot be read or written.
     """
@@ -55,7 +57,7 @@ def protect_member(config: Config, directory: Path, environ: Mapping[str, str]) 
         raise ContainerConfigError(f"{path} is damaged ({error}). Check HASHSLOT_PASSWORD, and delete the file.") from None
     in_kubernetes = "every pod of Kubernetes can reach this one" if environ.get("KUBERNETES_SERVICE_HOST") else ""
     before = stored or Protection(requires_login=_has_required_bus_login(directory))
-    protection = _decide(before, config, environ, in_kubernetes)
+    protection = _decide(before, config, environ, in_kubernetes, is_rotating=is_rotating)
     make_private(directory, keeps_group=stored is not None)
     if protection != stored:
         write_atomically(path, msgspec.json.encode(protection), 0o600)
@@ -82,7 +84,9 @@ def protect_whole_cluster(arguments: Sequence[str], environ: Mapping[str, str]) 
         _decide(Protection(), config, environ)
 
 
-def _decide(stored: Protection, config: Config, environ: Mapping[str, str], exposure: str = "") -> Protection:
+def _decide(
+    stored: Protection, config: Config, environ: Mapping[str, str], exposure: str = "", *, is_rotating: bool = False
+) -> Protection:
     """Call `decide_protection` with the container's variables. Raises: ContainerConfigError."""
     from hashslot.local.launching.protection import Remedies, decide_protection, is_loopback
 
@@ -90,7 +94,8 @@ def _decide(stored: Protection, config: Config, environ: Mapping[str, str], expo
         exposure = f"HASHSLOT_ADDRESS is {address}"
     is_waived, may_reuse = read_flag(environ, NO_PASSWORD), read_flag(environ, REUSE_PASSWORD)
     source = "the Secret `hashslot`" if environ.get("KUBERNETES_SERVICE_HOST") else "under Compose, in .env"
-    remedies = Remedies(f"HASHSLOT_PASSWORD ({source})", f"{NO_PASSWORD}=yes", f"{NO_PASSWORD}=yes", f"{REUSE_PASSWORD}=yes")
+    variables = "HASHSLOT_PASSWORD and HASHSLOT_NEW_PASSWORD" if is_rotating else "HASHSLOT_PASSWORD"
+    remedies = Remedies(f"{variables} ({source})", f"{NO_PASSWORD}=yes", f"{NO_PASSWORD}=yes", f"{REUSE_PASSWORD}=yes")
     with _translate_errors():
         return decide_protection(
             stored, config, remedies, may_remove=is_waived, may_reuse=may_reuse, exposure="" if is_waived else exposure
