@@ -91,7 +91,7 @@ class ServingNode(SimNode, ABC):
         is_synchronous = in_sync_set.is_synchronous(cluster)
         can_commit = not is_synchronous or in_sync_set.can_commit(cluster, self.now_ms)
         if not can_commit:
-            self.replies.drop_all()
+            self.replies.give_up()
         self._is_guard_stale = False
         self._guard.refresh()
         committed = in_sync_set.get_committed_offset(cluster) if can_commit else 0
@@ -110,7 +110,7 @@ class ServingNode(SimNode, ABC):
         """
         super().change_role(effect)
         if self.replies.is_synchronous:
-            self.replies.drop_all()
+            self.replies.give_up()
 
     def _report_writes_paused(self) -> None:
         """Report to the state machine that writes are paused for a manual failover.

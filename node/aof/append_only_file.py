@@ -20,7 +20,7 @@ from hashslot.node.aof.directory import AofDirectory
 from hashslot.node.aof.file_format import TIMESTAMP_PREFIX, ReplicationPosition, encode_select
 from hashslot.node.aof.retention import AofRetention
 from hashslot.node.aof.rewrite import AofRewrite, write_base_blocking
-from hashslot.node.aof.writer import AofWriter, IncrementFile
+from hashslot.node.aof.writer import STALLED_DISK, AofWriter, IncrementFile
 from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.binary.errors import LoadError
 from hashslot.node.clients.offset_waits import ReplyGate
@@ -67,7 +67,7 @@ class AppendOnlyFile:
         """
         self._core, self._replication, self._rdb_saver, self._reply_gate = core, replication, rdb_saver, reply_gate
         self.directory = AofDirectory(core.config)
-        self.retention = AofRetention(core, self.directory, lambda: self._is_loadable)
+        self.retention = AofRetention(core, self.directory, lambda: self.is_loadable)
         self.writer = AofWriter(core.io, self._on_writer_changed, latency.record)
         self.writer.on_progress = self._report_progress
         self.is_enabled = False
@@ -217,7 +217,7 @@ class AppendOnlyFile:
         return self.is_enabled and (not self._is_complete or bool(self.writer.error) or self.writer.synced < position)
 
     @property
-    def _is_loadable(self) -> bool:
+    def is_loadable(self) -> bool:
         """Whether the AOF will hold the whole dataset once its queued writes are on disk. If not, it needs a rewrite."""
         return self._is_complete and self.writer.has_base
 
@@ -436,7 +436,7 @@ class AppendOnlyFile:
         rewrite, self.current_rewrite = self.current_rewrite, None
         if rewrite is not None:
             rewrite.abort()
-        if self._is_loadable and not self._script_calls:
+        if self.is_loadable and not self._script_calls:
             self.writer.flush_blocking()
             self._record_length()
         else:
@@ -452,7 +452,7 @@ class AppendOnlyFile:
         if not self.is_enabled:
             self.directory.ensure_manifest_read()
             return
-        if not self._is_loadable:
+        if not self.is_loadable:
             raise LoadError("The append-only file is incomplete until its rewrite has finished")
         self._replication.flush()
         self.writer.flush_blocking()
@@ -484,6 +484,8 @@ class AppendOnlyFile:
         covers nothing while they lack the dataset.
         """
         core, error = self._core, self.writer.error if self.is_enabled else ""
+        if self.is_enabled and self.writer.is_stalled:
+            error = error or STALLED_DISK
         if self.lacks_synced_data and self.consecutive_failures:
             error = error or "the rewrite after a full sync has failed"
         self.write_error = f"MISCONF Errors writing to the AOF file: {error}" if error else ""
@@ -632,7 +634,7 @@ class AppendOnlyFile:
         `auto-aof-rewrite-percentage` and `auto-aof-rewrite-min-size`. False while the data cannot be saved, or during
         the delay after a rewrite that has failed, or whose repair has not lasted because the disk still fails.
         """
-        needs_base = not self._is_loadable
+        needs_base = not self.is_loadable
         if not self._rdb_saver.can_save:
             return False
         backoff_ms = _RETRY_MS if needs_base else min(_RETRY_MS << min(self.consecutive_failures, 20), _RETRY_MAX_MS)

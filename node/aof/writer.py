@@ -10,7 +10,8 @@ fsync is overdue, new writes wait before they run (`must_pause_writes`). Holding
 read, which might reveal them. The writes since that fsync began get theirs at once, so the pause lasts for only one.
 
 While nothing is queued or running, the native engine appends by itself (`DirectAppend`). With `always` it also fsyncs on the
-loop, as Redis does, for as long as the disk is quick.
+loop, as Redis does, for as long as the disk is quick. A synchronous node stops waiting if that fsync stalls
+(`brief_fsync.py`), and counts a disk that stays stalled as one that cannot be written.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from threading import Event
 
+from hashslot.node.aof.brief_fsync import WAIT_MS, BriefFsync, FsyncUnfinished
 from hashslot.node.aof.length_record import record_length
 from hashslot.node.base.files import HAS_PLAIN_FDATASYNC, open_descriptor, sync_file
 from hashslot.node.base.logs import NOTICE, log
@@ -38,6 +40,10 @@ SLOW_FSYNC_MS = 25
 """After an fsync that took this long, the next ones run in a thread, so that the node keeps answering its peers."""
 _SLOW_FOR_READS_MS = 5
 """The same on a synchronous node, whose reads need not wait for an fsync. A thread costs a small part of this time."""
+_STALLED_MS = 4000
+_TICK_MAX_MS = 1000
+"""No more than this counts between two ticks, because a pause of the process also stops its fsyncs."""
+STALLED_DISK = f"an fsync has not ended within {_STALLED_MS // 1000} s"
 
 
 def get_failure_marker(path: Path) -> Path:
@@ -142,15 +148,17 @@ class DirectAppend(DirectAppendFields):
 
     __slots__ = ()
 
-    def __init__(self, file: IncrementFile, must_sync: bool, replication_id: str, until_ms: int, report_ms: int) -> None:
+    def __init__(
+        self, file: IncrementFile, sync: Callable[[int], None] | None, replication_id: str, until_ms: int, report_ms: int
+    ) -> None:
         """Store the terms on which the native engine may append to the AOF `file` without going through Python.
 
-        It may do so until the Unix time `until_ms`, while the replication ID is `replication_id`. With `must_sync`, each
-        write needs an fdatasync. A write that takes `report_ms` or longer must be reported.
+        It may do so until the Unix time `until_ms`, while the replication ID is `replication_id`. Each
+        write is followed by `sync`, unless that is None. A write that takes `report_ms` or longer must be reported.
         """
         self.file, self.replication_id = file, replication_id
-        self.must_sync = must_sync
-        """Whether each write needs an fdatasync."""
+        self.sync = sync
+        """The function that fsyncs the file's descriptor, or None if writes need no fsync."""
         self.until_ms = until_ms
         """The Unix time from which the file needs an annotation. So it does if the stream has another ID."""
         self.report_ms = report_ms
@@ -160,9 +168,10 @@ class DirectAppend(DirectAppendFields):
 class _DiskJob:
     """One write or fsync, to be run in a thread. `error` is valid once `ended` is set."""
 
-    def __init__(self, file: IncrementFile, data: bytes | None) -> None:
-        """Prepare to write `data` to `file`, or to fsync it if `data` is None."""
+    def __init__(self, file: IncrementFile, data: bytes | None, finish_fsync: Callable[[], None] | None = None) -> None:
+        """Prepare to write `data` to `file` or, if that is None, to fsync it or to call `finish_fsync`."""
         self.file = file
+        self._finish_fsync = finish_fsync
         self.data = data
         self.bytes_written = 0
         self.error: OSError | None = None
@@ -172,12 +181,15 @@ class _DiskJob:
         """Whether the event loop has learned that it has ended."""
         self.target = (0, 0)
         """For an fsync: the position and the replication offset that it makes durable."""
-        self.started_ms = 0
+        self.started_ms = self.waited_ms = 0
 
     def __call__(self) -> None:
         """Perform the write or fsync, and set `ended` when it is over. An OSError is stored in `error`, not raised."""
         try:
-            if self.data is None:
+            if self._finish_fsync is not None:
+                with mark_on_failure(self.file.path):
+                    self._finish_fsync()
+            elif self.data is None:
                 self.file.sync()
             else:
                 self.bytes_written, self.error = self.file.write(self.data)
@@ -185,6 +197,11 @@ class _DiskJob:
             self.error = error
         finally:
             self.ended.set()
+
+
+def _sync_data(descriptor: int) -> None:
+    """Fsync the data of the file `descriptor`. Raises: OSError."""
+    os.fdatasync(descriptor)
 
 
 def _ignore_latency(_event: str, _ms: int) -> None:
@@ -225,7 +242,9 @@ class AofWriter(AofWriterFields):
         """The number of fsyncs that took too long (aof_delayed_fsync)."""
         self.direct: DirectAppend | None = None
         """Invariant: None unless all that was appended is safe, and no job, error or change of files is pending."""
-        self._expects_direct_appends = False
+        self._expects_direct_appends = self._is_synchronous = False
+        self._brief_fsync = BriefFsync()
+        self._ticked_ms = 0
         self.slow_fsync_ms = self._longest_on_loop_ms = SLOW_FSYNC_MS
         self._last_fsync_ms = 0
         """How long the last fsync took."""
@@ -260,7 +279,7 @@ class AofWriter(AofWriterFields):
 
     def set_policy(self, policy: str, *, is_synchronous: bool = False) -> None:
         """Fsync according to `policy` from now on, on a node that `is_synchronous` or not."""
-        self.policy, self.direct = policy, None
+        self.policy, self.direct, self._is_synchronous = policy, None, is_synchronous
         self._longest_on_loop_ms = _SLOW_FOR_READS_MS if is_synchronous and policy == "always" else SLOW_FSYNC_MS
 
     # Appends by the native engine -------------------------------------------------------------------------------------
@@ -272,7 +291,12 @@ class AofWriter(AofWriterFields):
     @property
     def _is_fsync_quick(self) -> bool:
         """Whether an fsync may run on the event loop."""
-        return HAS_PLAIN_FDATASYNC and self._last_fsync_ms < min(self.slow_fsync_ms, self._longest_on_loop_ms)
+        is_quick = self._last_fsync_ms < min(self.slow_fsync_ms, self._longest_on_loop_ms)
+        return HAS_PLAIN_FDATASYNC and is_quick and not self._brief_fsync.is_running
+
+    def _choose_loop_fsync(self) -> Callable[[int], None]:
+        """Return the function with which the event loop fsyncs a descriptor. Its errors go to `on_loop_fsync_error`."""
+        return self._brief_fsync.sync if self._is_synchronous else _sync_data
 
     def allow_direct_appends(self, replication_id: str, until_ms: int, latency_threshold_ms: int) -> None:
         """Let the native engine append to the AOF itself until `until_ms`, if this writer is idle and has no error.
@@ -286,7 +310,8 @@ class AofWriter(AofWriterFields):
             return
         if not must_sync or (self._is_fsync_quick and self.synced == self.written):
             report_ms = min(self._longest_on_loop_ms, latency_threshold_ms or SLOW_FSYNC_MS)
-            self.direct = DirectAppend(file, must_sync, replication_id, until_ms, report_ms)
+            sync = self._choose_loop_fsync() if must_sync else None
+            self.direct = DirectAppend(file, sync, replication_id, until_ms, report_ms)
 
     def finish_direct_write(self, data: bytes, offset: int, written: int, error: OSError | None) -> None:
         """Complete an AOF write that the native engine could not finish: it got `error`, or wrote only `written` bytes.
@@ -299,11 +324,16 @@ class AofWriter(AofWriterFields):
         self.flush()
         self.on_progress()
 
-    def fail_direct_fsync(self, error: OSError) -> None:
-        """Mark the AOF as failed and require a rewrite, because an fsync by the native engine has failed with `error`."""
+    def on_loop_fsync_error(self, error: OSError) -> None:
+        """Wait in a thread for the event loop's fsync if `error` says that it is unfinished. Else require a rewrite."""
         assert self._file is not None
-        mark_failure(self._file.path)
-        self.record_failed_fsync(error)
+        if isinstance(error, FsyncUnfinished):
+            self._add_sync_job(self._start_job(None, self._on_sync_done, self._brief_fsync.finish))
+            self._sync_jobs[-1].started_ms -= WAIT_MS
+            self.on_progress()
+        else:
+            mark_failure(self._file.path)
+            self.record_failed_fsync(error)
 
     def on_slow_direct_append(self, write_ms: int, fsync_ms: int) -> None:
         """Record the latency of a slow AOF write and fsync by the native engine, and hand appending back to Python."""
@@ -351,7 +381,12 @@ class AofWriter(AofWriterFields):
     @property
     def must_pause_writes(self) -> bool:
         """Whether new writes must wait for an overdue fsync. After an error they are refused instead."""
-        return self._is_overdue and self.gates_replies and self.has_base and not self.error
+        return self._is_overdue and self.gates_replies and self.has_base and not self.error and not self.is_stalled
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether an fsync of this synchronous node is taking so long that the AOF counts as unwritable."""
+        return self._is_synchronous and bool(self._sync_jobs) and self._sync_jobs[0].waited_ms >= _STALLED_MS
 
     @property
     def queued(self) -> int:
@@ -472,14 +507,16 @@ class AofWriter(AofWriterFields):
         self._dequeued_offset = following[1] if isinstance(following, tuple) else self.appended_offset
         return parts[0] if len(parts) == 1 else b"".join(parts)
 
-    def _start_job(self, data: bytes | None, on_done: Callable[[_DiskJob], None]) -> _DiskJob:
-        """Start writing `data` to the current AOF file in a thread, or fsyncing the file if `data` is None. Return the job.
+    def _start_job(
+        self, data: bytes | None, on_done: Callable[[_DiskJob], None], finish_fsync: Callable[[], None] | None = None
+    ) -> _DiskJob:
+        """Start a `_DiskJob` for the current AOF file in a thread, and return it.
 
         When the job ends, `on_done(job)` is called on the event loop, unless its result was already processed or
         discarded (`job.handled`).
         """
         assert self._file is not None
-        job, self.direct = _DiskJob(self._file, data), None
+        job, self.direct = _DiskJob(self._file, data, finish_fsync), None
         job.file.active_jobs += 1
 
         def on_thread_done() -> None:
@@ -535,14 +572,24 @@ class AofWriter(AofWriterFields):
             return
         if self._file is None or self.needs_new_base or self._is_flushing_blocking:
             return
-        on_loop = on_loop and not jobs
-        target, self._sync_started_ms = (self.written, self.written_offset), self._io.monotonic_ms()
-        job = _DiskJob(self._file, None) if on_loop else self._start_job(None, self._on_sync_done)
-        job.target, job.started_ms = target, self._sync_started_ms
-        jobs.append(job)
-        if on_loop:
-            job()
+        if jobs or not on_loop:
+            self._add_sync_job(self._start_job(None, self._on_sync_done))
+            return
+        job = _DiskJob(self._file, None)
+        self._add_sync_job(job)
+        try:
+            self._choose_loop_fsync()(self._file.descriptor)
+        except OSError as error:
+            jobs.remove(job)
+            self.on_loop_fsync_error(error)
+        else:
             self._on_sync_done(job)
+
+    def _add_sync_job(self, job: _DiskJob) -> None:
+        """Record that the fsync `job` has begun, and covers all that is written."""
+        job.target = self.written, self.written_offset
+        job.started_ms = self._sync_started_ms = self._io.monotonic_ms()
+        self._sync_jobs.append(job)
 
     def _on_sync_done(self, job: _DiskJob) -> None:
         """Handle the end of the fsync `job`, once any earlier one has ended too. The kernel reports an error to only one."""
@@ -601,8 +648,18 @@ class AofWriter(AofWriterFields):
             self.start_sync()
         elif self._sync_jobs:
             self._detect_overdue_fsync(now_ms)
+            self._detect_stalled_fsync(now_ms)
             self.flush()
+        self._ticked_ms = now_ms
         self.on_progress()
+
+    def _detect_stalled_fsync(self, now_ms: int) -> None:
+        """Add the time since the last tick to that of the oldest running fsync, and report it if that `is_stalled` now."""
+        job, was_stalled = self._sync_jobs[0], self.is_stalled
+        job.waited_ms += min(now_ms - max(job.started_ms, self._ticked_ms), _TICK_MAX_MS)
+        if self.is_stalled and not was_stalled:
+            log.warning("The append-only file cannot be synced: %s. Writes are refused until it ends.", STALLED_DISK)
+            self._on_change()
 
     def record_synced_length(self) -> None:
         """Record how much of the open file is fsynced, if that has grown (`length_record.py`)."""

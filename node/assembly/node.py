@@ -259,7 +259,7 @@ class Node:
         core = self.core
         self.dataset = Dataset(
             core, self.key_access, self.memory, self.expiry, self.search, lambda: self.libraries.list_sources(),
-            lambda sources: self.libraries.replace_all(self.libraries.compile_all(sources)),
+            lambda sources: self.libraries.replace_all(self.libraries.compile_all(sources, is_stored=True)),
         )  # fmt: skip
         self.rdb_saver = RdbSaver(core, now_ms, lambda resumable: self.replication.create_rdb_snapshot(resumable))
         hooks = ReplicationHooks(
@@ -270,6 +270,8 @@ class Node:
             needs_full_sync=lambda: self.migrations.needs_full_sync(),
             on_following=lambda: disconnect_blocked_clients(core, self.blocking, self.reply_gate),
             on_keys_replaced=lambda: self.tracking.invalidate_all(),
+            on_copies_renewed=lambda: self.migrations.fail_all("A write has failed halfway"),
+            on_commits_resumed=lambda: self.io.call_later(0, self.blocking.retry_all),
             on_partial_resync=lambda: self.migrations.on_partial_resync(),
             on_full_sync_started=lambda: self.migrations.propagate_active_imports(),
             on_full_sync_loaded=self._on_full_sync_loaded,
@@ -332,7 +334,7 @@ class Node:
         core = self.core
         executor = self.executor
         saver = self.rdb_saver
-        busy = BusyScript(core, saver)
+        busy = BusyScript(core, saver, self.replication)
         calls = ScriptCalls(core, busy, executor, self.propagator, self.users)
         self.script_runner = ScriptRunner(core, busy, calls, executor.admission, self.propagator, self.blocking)
         self.script_debugging = ScriptDebugMode(core, self.script_runner, executor, self.replication, saver)
@@ -504,7 +506,7 @@ class Node:
         While the offset is frozen, nothing may be added to the replication stream.
         """
         if is_frozen and self.propagator.is_grouping:
-            return  # A long script must first propagate what it has written.
+            return  # A transaction must first propagate what it has written.
         self.flags.set(SlowPathFlags.OFFSET_FROZEN, is_frozen)
         if is_frozen:
             self.migrations.on_offset_frozen()
@@ -535,7 +537,7 @@ class Node:
         """Remove all keys from `databases` and return how many there were. Their memory is freed incrementally."""
         count = 0
         if self.migrations.jobs:
-            self.migrations.on_flush()
+            self.migrations.fail_all("Data was flushed")
         for database in databases:
             if not (database.walkers or database.data) and self.memory.accounting.counts_garbage:
                 continue  # An empty native table holds no memory, unlike a dict.

@@ -32,6 +32,7 @@ from hashslot.node.protocol.errors import CommandError, make_internal_error
 from hashslot.node.protocol.output_labels import Reveals, add_label
 from hashslot.node.protocol.registry import Args, Command, Flag, unknown_command_error
 from hashslot.node.protocol.resp import NO_REPLY, Reply, append_messages, encode_error, keep_only_messages
+from hashslot.node.replication import replay
 from hashslot.node.state.client import NOT_QUEUED_IN_MULTI, Client, SlowPathFlags, Transaction
 from hashslot.node.state.context import STILL_BLOCKED
 from hashslot.node.state.redirection import find_redirect
@@ -49,6 +50,7 @@ _RESTRICTED = int(SlowPathFlags.RESTRICTED)
 _ASKING = int(SlowPathFlags.ASKING)
 _FROM_PRIMARY = int(SlowPathFlags.FROM_PRIMARY)
 _PAUSED = int(SlowPathFlags.PAUSED)
+_BUSY = int(SlowPathFlags.BUSY)
 _MONITORED = int(SlowPathFlags.MONITORED)
 _QUEUEING = int(SlowPathFlags.QUEUEING)
 _RECORDING_ACCESS = int(SlowPathFlags.RECORDING_ACCESS)
@@ -313,6 +315,8 @@ class Executor:
             if slow_path_flags & _ASKING and command.name != "asking":
                 _end_asking(client)
         if slow_path_flags & _FROM_PRIMARY and command.name != "replconf" and reply.__class__ is not Deferred:
+            if client.replay_error is not None and client.migration_flag:
+                raise CommandError(f"ERR {client.replay_error}")  # The source of a migration then gives up.
             return keep_only_messages(reply)  # A primary gets replies only to REPLCONF GETACK.
         return reply
 
@@ -502,11 +506,15 @@ class Executor:
         began_ns = ticks_ns()
         try:
             reply = call_handler(context, command, args)
-        except CommandError:
+        except CommandError as error:
+            if client.is_primary and not self._node.script_runner.is_running:
+                replay.record_failure(client, args, error)  # EXEC would hide it.
             self.record_failure(command)
             self.record_call(client, command, args, ticks_ns() - began_ns)
             raise
         except Exception as error:
+            if client.is_primary:
+                replay.record_failure(client, args, error)
             repair_copies(context, client, command, args, error)
             raise
         finally:
@@ -574,7 +582,9 @@ class Executor:
     def retry_blocked(self, client: Client, command: Command, args: Args) -> Reply:
         """Run a blocked client's request again. Return its reply, or `STILL_BLOCKED` if it must keep waiting."""
         context = self._context
-        if self.awaits_migration(client, command, args):
+        synchronous = self._replication.synchronous
+        awaits_commit = synchronous is not None and synchronous.is_commit_late and command.flags & _WRITE
+        if awaits_commit or self.awaits_migration(client, command, args):
             return STILL_BLOCKED
         try:
             self.admission.check_retry(client, command, args)
@@ -690,6 +700,8 @@ class Executor:
         Raises: CommandError if the request is rejected, or Postponed if it has to wait.
         """
         node = self._node
+        if slow_path_flags & _BUSY and client.is_primary:  # An import's writes would become part of the script's.
+            raise Postponed(args)
         self.admission.check_client(client, command, args, slow_path_flags)
         flags = self.admission.get_request_flags(client, command, args)
         if rejection := self.admission.find_rejection(client, command, flags, slow_path_flags):

@@ -1,8 +1,8 @@
 """Keep the replicas and the AOF equal to the primary after a write handler has failed unexpectedly. No I/O.
 
 Such a handler may have made part of its changes, so neither the request nor silence describes them. Redis would crash. Here
-the request's keys are propagated as they now are. If that may not cover all changes, the log says so, and the AOF is
-rewritten. No full sync is forced: a client that retries the request would keep all replicas loading at once.
+the request's keys are propagated as they now are. If that may not cover all changes, the node has diverged from its
+copies (`replication/divergence.py`).
 """
 
 from __future__ import annotations
@@ -39,24 +39,8 @@ def repair_copies(ctx: Context, client: Client, command: Command, args: Args, er
         for key in keys:
             ctx.select_slot(client.database, key_slot(key) if ctx.node.clustered else 0)
             is_complete &= _repair_key(ctx, key, is_memory_short=is_memory_short)
-    if not is_complete and ctx.node.propagator.is_active:
-        _report_incomplete_repair(ctx, command, is_memory_short=is_memory_short)
-
-
-def _report_incomplete_repair(ctx: Context, command: Command, *, is_memory_short: bool) -> None:
-    """Log that the copies may differ and how to renew them. Schedule an AOF rewrite, unless memory is short."""
-    steps = "restart one replica at a time without its RDB file and AOF"
-    if ctx.node.aof.is_enabled:
-        if is_memory_short:
-            steps = f"free memory, run BGREWRITEAOF, and {steps}"
-        else:
-            ctx.node.aof.schedule_rewrite()
-            steps = f"wait for the scheduled AOF rewrite, and {steps}"
-    log.critical(
-        "After the failure of '%s', the AOF and the replicas may differ from this node. To copy its data again, %s.",
-        command.name,
-        steps,
-    )
+        if not is_complete and ctx.node.propagator.is_active:
+            ctx.node.replication.divergence.on_write_lost(f"The command '{command.name}' has failed halfway", error)
 
 
 def _repair_key(ctx: Context, key: bytes, *, is_memory_short: bool) -> bool:

@@ -6,7 +6,8 @@ meanwhile.
 
 The last file may be incomplete if the process or the machine stopped during a write. It is then truncated after the
 last complete request or transaction (`aof-load-truncated`). Malformed bytes near its end are cut off in the same way if
-`aof-load-corrupt-tail-max-size` allows it. Any other damage aborts startup and leaves the files unchanged.
+`aof-load-corrupt-tail-max-size` allows it. Any other damage, and a command that fails, aborts startup and leaves the files
+unchanged.
 """
 
 from __future__ import annotations
@@ -42,9 +43,10 @@ from hashslot.node.dataset.contents import RecordLoader
 from hashslot.node.loading.rdb_loader import CHUNK_BYTES, LoadProgressLogger, loading_info_fields
 from hashslot.node.persistence.load_state import LoadState
 from hashslot.node.persistence.rdb import RdbReader, make_native_key_loader
-from hashslot.node.protocol.errors import CommandError, MissingDatabaseError, ProtocolError
+from hashslot.node.protocol.errors import MissingDatabaseError, ProtocolError
 from hashslot.node.replication.history import find_highest_marker, parse_annotation, parse_marker, read_aux_history
 from hashslot.node.replication.renames import restore_propagated_name
+from hashslot.node.replication.replay import replay_command
 from hashslot.node.replication.state import Replication
 from hashslot.node.replication.stream_parser import StreamParser
 from hashslot.node.state.client import Client
@@ -57,6 +59,7 @@ _READ_BYTES = 256 * 1024
 _NATIVE_BATCH_BYTES = 32 * 1024
 """Bytes that the native engine applies in one call. It may exceed this by one request."""
 _RDB_MAGIC = (b"REDIS", b"VALKE")
+_LOGGED_FAILURES_MAX = 10
 _MESSAGES = (b"publish", b"spublish")
 
 
@@ -70,6 +73,10 @@ class _UnknownCommandError(CorruptAofError):
 
 class _ArityError(CorruptAofError):
     """The file has a request with too few or too many arguments for its command."""
+
+
+class _FailedCommandError(CorruptAofError):
+    """A command of the file has failed, although it succeeded when it was written."""
 
 
 def _estimate_history(path: Path) -> int:
@@ -234,7 +241,8 @@ class AofLoader:
 
     def _restore_replication_state(self) -> None:
         """Resume replication at the position where the AOF ends, so that a partial resync is possible."""
-        core, position = self._core, self._end_position
+        core = self._core
+        position = None if self._failed_commands else self._end_position  # Its offset stands for other data.
         self._replication.set_offset_meaningful(position is not None or not any(map(len, core.databases)))
         if position is None:
             self._replication.restore_offset(0)
@@ -264,7 +272,7 @@ class AofLoader:
                 if not self._load_next():
                     self._complete_load()
                     return None
-        except (CorruptAofError, LoadError, RdbError, OSError) as error:
+        except (CorruptAofError, LoadError, RdbError, OSError, MemoryError) as error:
             self._clean_up_and_report(self._make_load_error(error))
             return None
         self._progress_logger.log_progress(self.bytes_read, self.size)
@@ -315,6 +323,11 @@ class AofLoader:
         return os.fstat(self._file.fileno()).st_size - self._file.tell()
 
     @property
+    def has_skipped_commands(self) -> bool:
+        """Whether `aof-load-failed-commands` has let a command fail, so that the files do not lead to the loaded data."""
+        return self._failed_commands > 0
+
+    @property
     def aux_fields(self) -> dict[bytes, bytes]:
         """The aux fields, by name, from the RDB header of the AOF's base file."""
         return self._records.aux_fields
@@ -356,6 +369,7 @@ class AofLoader:
         assert client is not None
         if native_apply is not None and client.transaction is None and not self._is_replay:
             raw = parser.consume_with(partial(native_apply, client))
+            self._check_success(client)
             self._count_applied_bytes(len(raw))
             if len(raw) >= _NATIVE_BATCH_BYTES:
                 return True
@@ -373,6 +387,7 @@ class AofLoader:
             raise _MalformedAofError("expected the start of a request")
         self._history = parse_marker(args) or self._history
         self._execute(client, args)
+        self._check_success(client)
         self._count_applied_bytes(len(raw))
         return True
 
@@ -389,9 +404,7 @@ class AofLoader:
             self._valid_position = self._position, self._bytes_since_position
 
     def _execute(self, client: Client, args: list[bytes]) -> None:
-        """Execute the command `args`, read from the AOF, as `client`. A command that fails does not stop the loading.
-
-        Failures are counted, and only the first is logged.
+        """Execute the command `args`, read from the AOF, as `client`. A failure is left for `_check_success`.
 
         Raises: CorruptAofError for an unknown command, a wrong arity, a failed SELECT or a database that this node lacks.
         """
@@ -410,15 +423,25 @@ class AofLoader:
         if args[0].lower() == b"cluster" and len(args) > 1 and args[1].lower() == b"setslot":
             return  # nodes.conf has the slots' current state. An old SETSLOT would take back a slot that has moved on.
         try:
-            self._replication.hooks.execute(client, args)
-        except CommandError as error:
-            if args[0].lower() == b"select" or isinstance(error, MissingDatabaseError):
-                raise CorruptAofError(f"{b' '.join(args).decode('utf-8', 'backslashreplace')[:128]}: {error.text}") from None
-            self._failed_commands += 1
-            if self._failed_commands == 1:
-                log.warning(
-                    "%s at offset %d: %s failed with an error: %s", self._paths[0], self._file_offset, name, error.text
-                )
+            replay_command(self._replication.hooks, client, args)
+            if client.replay_error is not None and args[0].lower() == b"select":
+                raise CorruptAofError(client.replay_error)
+        except MissingDatabaseError as error:
+            raise CorruptAofError(f"{b' '.join(args).decode('utf-8', 'backslashreplace')[:128]}: {error.text}") from None
+
+    def _check_success(self, client: Client) -> None:
+        """Check that the commands of `client` have succeeded, because the data would otherwise be wrong.
+
+        Raises: _FailedCommandError if one has failed, unless `aof-load-failed-commands` allows that.
+        """
+        error, client.replay_error = client.replay_error, None
+        if error is None:
+            return
+        if not self._core.config.aof_load_failed_commands:
+            raise _FailedCommandError(error)
+        self._failed_commands += 1
+        if self._failed_commands <= _LOGGED_FAILURES_MAX:
+            log.warning("%s at offset %d: %s", self._paths[0], self._file_offset, error)
 
     # End of a file ----------------------------------------------------------------------------------------------------
 
@@ -502,12 +525,19 @@ class AofLoader:
         path = self._paths[0]
         if isinstance(error, LoadError):
             return error
+        if isinstance(error, MemoryError):
+            return LoadError(f"The append-only file {path} cannot be loaded: out of memory. Give this node more memory")
         if isinstance(error, OSError):
             return LoadError(f"The append-only file {path} cannot be read or synced: {error.strerror}")
         offset = error.offset if isinstance(error, RdbError) and error.offset is not None else self._file_offset
         reason = error.reason if isinstance(error, RdbError) else str(error)
         if isinstance(error, _UnknownCommandError):
             remedy = "if the server that wrote it had rename-command lines, add the same lines here"
+        elif isinstance(error, _FailedCommandError):
+            remedy = (
+                "give this node the memory and the settings of the server that wrote it. To load the data without the "
+                "commands that fail, make a copy and start once with `--aof-load-failed-commands yes`"
+            )
         elif isinstance(error, _ArityError):
             remedy = "make a copy, and correct or remove that request"
         else:
@@ -525,6 +555,8 @@ class AofLoader:
         self._replication.dataset.expiry.update_next_field_expiry()
         self._replication.rdb_saver.reset_changes()
         elapsed_s = (core.io.clock_ms() - self.started_ms) / 1000
+        if self._failed_commands:
+            log.warning("%d commands of the append-only file have failed, and were skipped", self._failed_commands)
         log.log(NOTICE, "DB loaded from append only file: %.3f seconds", elapsed_s)
         self._clean_up_and_report(None)
 

@@ -196,7 +196,7 @@ class RdbLoader:
                     self._reader.close()
                     self._complete_load()
                     return None
-        except (RdbError, OSError, LoadError) as error:
+        except (RdbError, OSError, LoadError, MemoryError) as error:
             self._clean_up_and_report(self._make_load_error(error))
             return None
         self._progress_logger.log_progress(self.bytes_read, self.size)
@@ -304,6 +304,8 @@ class RdbLoader:
 
     def _make_load_error(self, error: Exception) -> LoadError:
         """Convert `error` into a LoadError that names the file, the offset and the remedy."""
+        if isinstance(error, MemoryError):
+            return LoadError(f"The RDB file {self._path} cannot be loaded: out of memory. Give this node more memory.")
         offset = error.offset if isinstance(error, RdbError) and error.offset is not None else self._reader.offset
         reason = error.reason if isinstance(error, RdbError) else str(error)
         text = f"The RDB file {self._path} cannot be loaded, at offset {offset}: {reason}. It was not changed; move it away"

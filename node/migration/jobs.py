@@ -351,7 +351,7 @@ class SlotMigrations:
         nothing on a replica, or during a pause that keeps the replication offset from changing.
         """
         core = self._core
-        is_paused = core.pause.is_active and not core.pause.is_only_for_fsync
+        is_paused = core.pause.is_active and not core.pause.is_only_for_earlier_writes
         if core.cluster is not None and not core.flags.mask & SlowPathFlags.REPLICA and not is_paused:
             self.marks.propagate_open_slots()
 
@@ -441,11 +441,11 @@ class SlotMigrations:
         if self._replication.primary_side.replicas:
             self.propagate_active_imports()
 
-    def on_flush(self) -> None:
-        """Fail all slot migrations in progress, because the dataset is about to be flushed."""
+    def fail_all(self, reason: str) -> None:
+        """Fail all slot migrations in progress, because the data has changed in a way that they cannot follow."""
         for job in list(self.jobs):
             if job.in_progress:
-                self.step(job, migration.JobFailure("Data was flushed"))
+                self.step(job, migration.JobFailure(reason))
 
     def check_ownership(self) -> None:
         """Report the current owners of its slots to each unfinished job, so that the job can advance, succeed or fail.
@@ -502,7 +502,9 @@ class SlotMigrations:
         """Send a CLUSTER SYNCSLOTS message to the other side of `job`."""
         if isinstance(job, ExportJob):
             replication = self._replication
-            if message is SyncSlotsMessage.PAUSED and replication.held_replies.is_synchronous:
+            if message is SyncSlotsMessage.PAUSED and self._core.flags.mask & SlowPathFlags.BUSY:
+                self._core.io.call_later(0, lambda: self._send_message(job, message))  # The script may write to its slots.
+            elif message is SyncSlotsMessage.PAUSED and replication.held_replies.is_synchronous:
                 # A source that gives away its last slots becomes a replica, which would drop uncommitted replies.
                 replication.held_replies.call_when_released(replication.offset, lambda _: self._send_to_target(job, message))
             else:

@@ -40,7 +40,7 @@ class ContextFields:
 class ClientFields:
     """The shared attributes of `Client`."""
 
-    __slots__ = ("last_seen_ms", "sent", "write_offset")
+    __slots__ = ("has_removed_data", "last_seen_ms", "replay_error", "sent", "write_offset")
 
 
 @_prefer_structure
@@ -75,7 +75,7 @@ class ReplyTrackerFields:
 class HeldRepliesFields:
     """The shared attributes of `HeldReplies`."""
 
-    __slots__ = ("is_synchronous", "unsent_since_ns")
+    __slots__ = ("is_stream_behind", "is_synchronous", "unsent_since_ns")
 
 
 @_prefer_structure
@@ -124,7 +124,7 @@ class IncrementFileFields:
 class DirectAppendFields:
     """The shared attributes of `DirectAppend`."""
 
-    __slots__ = ("file", "must_sync", "replication_id", "report_ms", "until_ms")
+    __slots__ = ("file", "replication_id", "report_ms", "sync", "until_ms")
 
 
 @_prefer_structure

@@ -198,6 +198,8 @@ class NodeServer:
                 self._report_lost_aof()
                 if self.config.appendonly:
                     self.node.aof.start()
+                    if isinstance(self._loader, AofLoader) and self._loader.has_skipped_commands:
+                        self.node.aof.schedule_rewrite()
                 else:
                     self.node.aof.retention.delete_all()
             except OSError as cause:

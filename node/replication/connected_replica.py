@@ -87,6 +87,7 @@ class ConnectedReplica:
         "progress_ms",
         "prompt_notices_until_ms",
         "psync_request",
+        "shared_offset",
         "streaming",
         "sync_link",
         "waits_for_ack",
@@ -105,6 +106,8 @@ class ConnectedReplica:
         self.psync_request = psync_request
         self.is_behind = False
         """Its PSYNC has shown that it has nothing that this node's stream lacks."""
+        self.shared_offset = 0
+        """The offset up to which its PSYNC has shown that both streams are equal."""
         self.phase = ReplicaPhase.WAITING
         self.streaming = False
         self.waits_for_ack = False

@@ -112,6 +112,8 @@ class DiskLoad:
             self._records.install_libraries()
         except (RdbError, OSError) as exception:
             error = str(exception)
+        except MemoryError:
+            error = "out of memory"
         core = self._core
         if error:
             self.abort()

@@ -72,6 +72,8 @@ class PrimarySide(PrimarySideFields):
         self._unsupported_key = compatibility.UnsupportedKeyTracker()
         self._last_refusals: dict[tuple[str, int], str] = {}
         """The reason last logged for each refused replica, so that its retries every second do not flood the log."""
+        self._overreaching: set[tuple[str, int]] = set()
+        """The addresses of the replicas that have acknowledged more than was sent, and so may not resync partially."""
         self.direct_links: list[object] | None = None
         """The replicas' transports, if the stream only has to be sent to them and stored in the backlog; otherwise None.
 
@@ -112,6 +114,10 @@ class PrimarySide(PrimarySideFields):
         """
         replica = self.replicas.get(client.id)
         if replica is None:
+            return
+        if offset > self._replication.offset:
+            self._overreaching.add(replica.address)
+            self._disconnect(replica, f"it has acknowledged the offset {offset}, which this node has never sent")
             return
         replica.acked_ms = self._core.io.monotonic_ms()
         replica.is_fsyncing = is_fsyncing
@@ -331,7 +337,11 @@ class PrimarySide(PrimarySideFields):
         replid, offset = replica.psync_request
         replica.psync_request = (b"?", -1)
         replica.is_behind = self._replication.contains_position(replid, offset)
+        replica.shared_offset = self._replication.find_shared_offset(replid)
         missed = self._replication.read_backlog(replid, offset)
+        if replica.address in self._overreaching:
+            self._overreaching.remove(replica.address)
+            replica.is_behind, replica.shared_offset, missed = False, 0, None
         if missed is None or self._has_unsupported_commands(replica, offset):
             self._core.stats.sync_partial_err += 1
             return False
@@ -376,6 +386,8 @@ class PrimarySide(PrimarySideFields):
             if replica.psync_request is not None:
                 is_hashslot_member = replica.capabilities.node_id is not None
                 suffix = b" BEHIND" if replica.is_behind and is_hashslot_member else b""
+                if replica.shared_offset and is_hashslot_member:
+                    suffix += b" SHARED %d" % replica.shared_offset
                 replica.client.send(b"+FULLRESYNC %b %d%b\r\n" % (replication.id.encode(), offset, suffix))
             log.log(NOTICE, "Full resync with replica %s:%d from offset %d.", *replica.address, offset)
         eof_mark = random_id(core.random).encode()
@@ -575,5 +587,5 @@ class PrimarySide(PrimarySideFields):
             and self.count_good_replicas(self._core.io.monotonic_ms()) < needed
         )
         synchronous = self._replication.synchronous
-        too_few = too_few or (synchronous is not None and synchronous.has_too_few_replicas)
+        too_few = too_few or (synchronous is not None and synchronous.refuses_writes)
         self._core.flags.set(SlowPathFlags.TOO_FEW_REPLICAS, too_few)

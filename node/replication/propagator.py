@@ -11,6 +11,8 @@ from hashslot.node.replication.propagation import REPL_ALL, REPL_AOF, REPL_REPLI
 from hashslot.node.replication.state import Replication
 from hashslot.node.state.context import Context
 
+_NOT_PROPAGATED = "A write could not be propagated"
+
 
 class Propagator:
     """Decides where a write goes, and groups those of a transaction or script."""
@@ -47,15 +49,21 @@ class Propagator:
         the AOF get it when the block ends.
         """
         if self._forward_write is not None:
-            self._forward_write(self._context.slot, args)
+            try:
+                self._forward_write(self._context.slot, args)
+            except MemoryError as error:
+                self._replication.divergence.on_write_lost(_NOT_PROPAGATED, error)
         self.propagate_within_shard(database, args)
 
     def propagate_within_shard(self, database: Database, args: Args) -> None:
         """Send the write command `args` to the replicas and the AOF, but not to the target of a slot migration."""
-        if self._group is not None:
-            self._group.append((database.index, args))
-        elif self._replication.is_feeding:
-            self._replication.feed(database.index, args)
+        try:
+            if self._group is not None:
+                self._group.append((database.index, args))
+            elif self._replication.is_feeding:
+                self._replication.feed(database.index, args)
+        except MemoryError as error:
+            self._replication.divergence.on_write_lost(_NOT_PROPAGATED, error)
 
     def propagate_expiry(self, database: Database, args: Args) -> None:
         """Send `args`, the deletion of an expired key, to both the replicas and the AOF, regardless of `redis.set_repl`."""
@@ -85,13 +93,20 @@ class Propagator:
             yield
         finally:
             self._group = None
-            if self._target_changes:
-                changes, self._target_changes = self._target_changes, []
-                self._replication.feed_separately(
-                    select_for_target(group, changes, REPL_REPLICA), select_for_target(group, changes, REPL_AOF)
-                )
-            else:
-                self._replication.feed_atomic(group)
+            try:
+                self._feed_group(group)
+            except MemoryError as error:
+                self._replication.divergence.on_write_lost(_NOT_PROPAGATED, error)
+
+    def _feed_group(self, group: list[tuple[int, Args]]) -> None:
+        """Append the writes of `group` to the replication stream as one transaction."""
+        if self._target_changes:
+            changes, self._target_changes = self._target_changes, []
+            self._replication.feed_separately(
+                select_for_target(group, changes, REPL_REPLICA), select_for_target(group, changes, REPL_AOF)
+            )
+        else:
+            self._replication.feed_atomic(group)
 
     def add_to_group(self, database_index: int, commands: Iterable[Args]) -> None:
         """Add the `commands` that the native engine has run to the writes that will be propagated as one transaction.

@@ -28,6 +28,10 @@ class StreamRecorder(Protocol):
         """Whether the AOF has data that must reach the disk before any further reply may be sent."""
 
     @property
+    def is_loadable(self) -> bool:
+        """Whether the AOF will hold the whole dataset once its queued writes are on disk."""
+
+    @property
     def is_full(self) -> bool:
         """Whether so much AOF data is queued for a slow disk that a replica should stop reading from its primary."""
 
@@ -50,7 +54,7 @@ class StreamRecorder(Protocol):
         """Return whether the AOF is enabled, and a power loss could still lose data that was appended before `position`."""
 
     def on_data_discarded(self) -> None:
-        """Stop appending to the AOF, because the dataset is being dropped for a full sync. The files are kept for now."""
+        """Stop appending to the AOF, because its files no longer lead to the dataset. They stay until a rewrite."""
 
     def on_promoted(self) -> None:
         """Handle this node's promotion to primary: if the AOF lacks the dataset, hold replies to writes until it has it."""

@@ -33,7 +33,7 @@ from hashslot.node.replication.disk_load import DiskLoad, SyncProgress
 from hashslot.node.replication.history import read_aux_history
 from hashslot.node.replication.link_state import LinkEvent, ReplicaLinkState, advance_link
 from hashslot.node.replication.memory_load import MemoryLoad
-from hashslot.node.replication.stream_applier import StreamApplier
+from hashslot.node.replication.stream_applier import ReplayError, StreamApplier
 from hashslot.node.replication.sync_session import HandshakeInfo, SyncSession, SyncStep
 from hashslot.node.state.client import Client, SlowPathFlags
 from hashslot.node.state.core import NodeCore
@@ -183,7 +183,8 @@ class ReplicaSide(ReplicaSideFields):
         replication, cluster = self._replication, self._core.cluster
         primary = cluster.myself.primary if cluster is not None else None
         # The offset is sent in either case, so that a primary with less data refuses the sync.
-        replid = _UNKNOWN_REPLICATION_ID if replication.hooks.needs_full_sync() else replication.id
+        needs_full_sync = replication.divergence.is_active or replication.hooks.needs_full_sync()
+        replid = _UNKNOWN_REPLICATION_ID if needs_full_sync else replication.id
         return HandshakeInfo(
             port=config.replica_announce_port or (config.tls_replication and config.tls_port) or config.port,
             ip=config.replica_announce_ip,
@@ -212,6 +213,13 @@ class ReplicaSide(ReplicaSideFields):
             return False
         self.last_io_ms = self._core.io.monotonic_ms()
         self._core.stats.net_repl_input_bytes += len(data)
+        try:
+            return self._take_input(data)
+        except MemoryError:
+            return self._on_memory_error()
+
+    def _take_input(self, data: bytes) -> bool:
+        """Do the work of `on_data`."""
         if not self._unprocessed and self.is_connected and not self.is_paused:  # The usual case skips the session.
             self._buffer_commands(data)
             return self._apply_commands()
@@ -236,6 +244,21 @@ class ReplicaSide(ReplicaSideFields):
 
         Return True if input remains or processing is paused, so that the caller must call this again.
         """
+        try:
+            return self._process_input()
+        except MemoryError:
+            return self._on_memory_error()
+
+    def _on_memory_error(self) -> bool:
+        """Close the connection, because its input could not be processed. Return False, because no input remains."""
+        if self.is_connected:
+            self.on_replay_failed("its commands could not be applied: out of memory")
+        else:
+            self._drop_input_and_disconnect("the payload cannot be loaded: out of memory")
+        return False
+
+    def _process_input(self) -> bool:
+        """Do the work of `process_slice`."""
         if self.is_paused and not self._draining:
             return True
         if self._apply_commands():
@@ -437,6 +460,7 @@ class ReplicaSide(ReplicaSideFields):
         if self._may_have_unique_writes(offer) and self._set_aside_id != replication.id:
             self._set_aside_id = replication.id
             set_files_aside(core.config, replication.offset)
+        replication.held_replies.drop_beyond(offer.shared_offset)
         self.state = advance_link(self.state, LinkEvent.FULL_SYNC)
         self._sync = offer
         self._sync_read = self._sync_size = 0
@@ -555,7 +579,7 @@ class ReplicaSide(ReplicaSideFields):
         """Execute a bounded batch of the commands buffered from the primary. Return True if more may remain.
 
         The executed commands are forwarded to the backlog, sub-replicas and the AOF. Disconnects if the stream is
-        malformed, or uses a database that this node lacks.
+        malformed or uses a database that this node lacks, or if a command fails.
         """
         client = self.client
         if client is None:
@@ -565,13 +589,37 @@ class ReplicaSide(ReplicaSideFields):
         except (ProtocolError, MissingDatabaseError) as error:
             if isinstance(error, MissingDatabaseError):
                 self._give_up_history()
-            self._applier.discard_input()
-            self._unprocessed = []
-            self.disconnect(error.text)
+            self._drop_input_and_disconnect(error.text)
             return False
+        except ReplayError as error:
+            self.on_replay_failed(str(error))
+            return False
+        except MemoryError:
+            return self._on_memory_error()
         finally:
             self._replication.flush()
             self.acknowledge_progress()
+
+    def check_success(self) -> bool:
+        """Handle the `replay_error` that a command has left on the fast path, and return whether the stream goes on."""
+        assert self.client is not None
+        try:
+            self._applier.check_success(self.client)
+        except ReplayError as error:
+            self.on_replay_failed(str(error))
+            return False
+        return True
+
+    def on_replay_failed(self, reason: str) -> None:
+        """Start over with a full sync, because this replica may have applied only a part of its primary's commands."""
+        self._replication.divergence.begin()
+        self._drop_input_and_disconnect(f"{reason}. This replica serves no data until it has completed a full sync.")
+
+    def _drop_input_and_disconnect(self, reason: str) -> None:
+        """Log `reason`, and close the connection without applying the rest of its input."""
+        self._applier.discard_input()
+        self._unprocessed = []
+        self.disconnect(reason)
 
     def acknowledge_progress(self) -> None:
         """In a synchronous shard, send an ACK if more of the stream has been applied and stored since the last one."""
@@ -614,7 +662,7 @@ class ReplicaSide(ReplicaSideFields):
         In a synchronous shard, the offset is the stored one, and SYNC with the link's name follows. `options` come last.
         """
         replication = self._replication
-        if self.client is None or self._send is None:
+        if self.client is None or self._send is None or replication.divergence.is_active:
             return
         link = 0 if replication.synchronous is None else replication.synchronous.link
         if link and self._core.flags.is_exiting:

@@ -33,6 +33,7 @@ from hashslot.node.replication.compatibility import (
     split_skippable_commands,
 )
 from hashslot.node.replication.connected_replica import ConnectedReplica
+from hashslot.node.replication.divergence import Divergence
 from hashslot.node.replication.failover import StandaloneFailover
 from hashslot.node.replication.history import HISTORY_AUX_FIELD, build_marker, parse_marker
 from hashslot.node.replication.hooks import ReplicationHooks
@@ -116,6 +117,7 @@ class Replication(ReplicationFields):
         self.synchronous = None if core.cluster is None else SynchronousReplication(core, self, core.cluster)
         self.primary_side = PrimarySide(core, self)
         """Manages this node's replicas."""
+        self.divergence = Divergence(core, self)
         self.waits = ReplicaWaits(core.io)
         self.reply_gate.call_on_progress(self.waits.wake)
         self.failover = StandaloneFailover(core.io, core.pause, self)
@@ -242,6 +244,8 @@ class Replication(ReplicationFields):
 
         The buffer is sent at the next `flush`, or at once if it exceeds 256 KiB.
         """
+        if self.divergence.is_active:
+            return
         if self._core.flags.mask & _OFFSET_FROZEN:  # A request whose own save has failed may still finish.
             cluster = self._core.cluster
             assert cluster is not None and cluster.is_abstaining, "an unconfirmed primary keeps its offset"
@@ -273,6 +277,13 @@ class Replication(ReplicationFields):
         """Pass the buffered bytes of the replication stream to the backlog, the replicas and the AOF,
         and clear the buffer.
         """
+        try:
+            self._deliver_pending()
+        except MemoryError as error:
+            self.divergence.on_write_lost("The replication stream could not be sent", error)
+
+    def _deliver_pending(self) -> None:
+        """Do the work of `_dispatch_pending`. Raises: MemoryError, possibly after some receivers have got the bytes."""
         held = self.held_replies
         uncommitted_bytes = self.offset - held.tracker.offset if held.is_synchronous else 0
         if self.backlog is not None and uncommitted_bytes > min(self.backlog.size, UNINDEXED_BYTES_MAX):
@@ -500,6 +511,12 @@ class Replication(ReplicationFields):
         last_offset = self.offset + 1 if replid == self.id.encode() else self.second_offset
         return self.shares_history(replid) and offset <= last_offset
 
+    def find_shared_offset(self, replid: bytes) -> int:
+        """Return the offset up to which this node's stream is known to equal the one with the replication ID `replid`."""
+        if not self.shares_history(replid):
+            return 0
+        return self.offset if replid == self.id.encode() else self.second_offset - 1
+
     def read_backlog(self, replid: bytes, offset: int) -> bytes | None:
         """Return the backlog's bytes from `offset` on, to answer PSYNC `replid` `offset`, or None if a
         full sync is needed.
@@ -605,6 +622,7 @@ class Replication(ReplicationFields):
         self.selected_database = -1
         self.is_feeding = self.backlog is not None
         self.set_recorder(self.recorder)
+        self.divergence.on_promoted()
         if self.recorder is not None:
             self.recorder.on_promoted()
         self.primary_side.disconnect_all()
@@ -620,7 +638,8 @@ class Replication(ReplicationFields):
         self.flush()
         self.primary_side.abort_syncs()
         self.primary_side.disconnect_all()
-        self.held_replies.drop_all()
+        self.held_replies.give_up()
+        self.divergence.end()
         is_rewound = replid != self.id and self.offset > 0 and offset <= self.offset
         self.id, self.offset, self.offset_is_meaningful = replid, offset, True
         self.history = history
@@ -649,7 +668,7 @@ class Replication(ReplicationFields):
         self.backlog = None
         self.offset_is_meaningful = False
         self.rdb_saver.allow_saving(False)
-        self.held_replies.drop_all()
+        self.held_replies.give_up()
         if self.recorder is not None:
             self.recorder.on_data_discarded()
         for database in core.databases:
@@ -677,7 +696,8 @@ class Replication(ReplicationFields):
         on or off.
         """
         stale = self.replica_side is not None and not self.replica_side.is_connected
-        self._core.flags.set(SlowPathFlags.STALE, stale and not self._core.config.replica_serve_stale_data)
+        is_refusing = self.divergence.is_active or (stale and not self._core.config.replica_serve_stale_data)
+        self._core.flags.set(SlowPathFlags.STALE, is_refusing)
         self.writable_replica_expiry.refresh()
         self.primary_side.refresh()
 
@@ -765,36 +785,3 @@ class Replication(ReplicationFields):
     def on_client_closed(self, client: Client) -> None:
         """Forget the disconnected `client`'s REPLCONF options, and remove it from this node's replicas if it was one."""
         self.primary_side.on_client_closed(client)
-
-    # Reporting --------------------------------------------------------------------------------------------------------
-
-    def info(self) -> dict[str, str | int]:
-        """Return the fields of INFO replication, in Redis 7.2's order."""
-        core = self._core
-        now_ms = core.io.monotonic_ms()
-        fields: dict[str, str | int] = {"role": "slave" if self.replica_side else "master"}
-        if self.replica_side is not None:
-            fields |= self.replica_side.info(now_ms)
-        replicas = self.primary_side.replicas
-        fields |= {"connected_slaves": len(replicas), "replicas_waiting_psync": 0}  # A full sync uses a single connection.
-        if core.config.min_replicas_to_write and core.config.min_replicas_max_lag:
-            fields["min_slaves_good_slaves"] = self.primary_side.count_good_replicas(now_ms)
-        for number, replica in enumerate(replicas.values()):
-            ip, port = replica.address
-            phase = replica.phase.value
-            lag_s = replica.lag_s(now_ms) if phase == "online" else 0
-            status = f"state={phase},offset={replica.acked_offset},lag={lag_s}"
-            fields[f"slave{number}"] = f"ip={ip},port={port},{status}"
-        backlog = self.backlog
-        fields |= {
-            "master_failover_state": self.failover.state,
-            "master_replid": self.id,
-            "master_replid2": self.second_id,
-            "master_repl_offset": self.offset,
-            "second_repl_offset": self.second_offset,
-            "repl_backlog_active": int(backlog is not None),
-            "repl_backlog_size": core.config.repl_backlog_size,
-            "repl_backlog_first_byte_offset": backlog.first_offset if backlog else 0,
-            "repl_backlog_histlen": backlog.length + self._pending_bytes if backlog else 0,
-        }
-        return fields if self.synchronous is None else fields | self.synchronous.info()

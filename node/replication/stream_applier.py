@@ -10,10 +10,9 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from hashslot.node.base.logs import log
-from hashslot.node.protocol.errors import CommandError, MissingDatabaseError
 from hashslot.node.protocol.registry import Args
-from hashslot.node.replication.hooks import ReplicationHooks
 from hashslot.node.replication.renames import restore_propagated_name
+from hashslot.node.replication.replay import replay_command
 from hashslot.node.replication.stream_parser import StreamParser
 from hashslot.node.state.client import Client, Transaction
 from hashslot.node.state.core import NodeCore
@@ -28,6 +27,10 @@ _NATIVE_BYTES_PER_SLICE = 16 * 1024
 """A slice also ends once the native engine has applied this many bytes in one call."""
 _LONG_COMMAND_BYTES, _SLICE_NS = 1024, 2_000_000
 """A slice also ends once commands of this size have taken this long. Shorter ones are not worth timing."""
+
+
+class ReplayError(Exception):
+    """A command of the primary has failed on this replica."""
 
 
 class StreamApplier:
@@ -58,7 +61,8 @@ class StreamApplier:
     def apply_slice(self, client: Client) -> bool:
         """Execute a bounded batch of commands as `client`, which represents the primary. Return True if more may remain.
 
-        Raises: ProtocolError if the stream is malformed, or MissingDatabaseError if this node lacks its database.
+        Raises: ProtocolError if the stream is malformed, MissingDatabaseError if this node lacks its database, or
+            ReplayError if a command has failed.
         """
         parser = self.parser
         replication = self._replication
@@ -68,6 +72,7 @@ class StreamApplier:
                 transaction = client.transaction
                 if raw := parser.consume_with(partial(replication.native_apply, client)):
                     client.last_seen_ms = self._core.now_ms
+                    self.check_success(client)
                     self._forward_applied(client, raw, [], transaction)
                 if len(raw) >= _NATIVE_BYTES_PER_SLICE:
                     return True
@@ -82,7 +87,7 @@ class StreamApplier:
                 continue
             began_ns = self._core.io.ticks_ns() if len(raw) >= _LONG_COMMAND_BYTES else None
             if args:
-                _apply_replicated_command(self._core, replication.hooks, client, args)
+                self._apply_command(client, args)
             if self.parser is not parser:  # The command has closed the link.
                 return False
             self._forward_applied(client, raw, args, transaction)
@@ -91,6 +96,32 @@ class StreamApplier:
                 if spent_ns >= _SLICE_NS:
                     return True
         return True
+
+    def _apply_command(self, client: Client, args: Args) -> None:
+        """Execute the replicated command `args` as `client`, and discard the reply. Raises: as `apply_slice`."""
+        core = self._core
+        client.last_seen_ms = core.now_ms
+        client.commands += 1
+        if core.commands.has_renames:
+            args = restore_propagated_name(core.commands, args)
+        replay_command(self._replication.hooks, client, args)
+        self.check_success(client)
+
+    def check_success(self, client: Client) -> None:
+        """Check that the commands of `client` have succeeded.
+
+        A writable replica differs from its primary on purpose, so it only logs a failure, as Redis does.
+
+        Raises: ReplayError if one has failed.
+        """
+        error, client.replay_error = client.replay_error, None
+        if error is None:
+            return
+        self._core.stats.unexpected_error_replies += 1
+        self._core.context.discard_effects()
+        if self._core.config.replica_read_only or self._replication.held_replies.is_synchronous:
+            raise ReplayError(error)
+        log.critical("This replica is sending an error to its master: %s", error)
 
     def _forward_applied(self, client: Client, raw: bytes, args: Args, transaction: Transaction | None) -> None:
         """Append `raw`, bytes from the primary that have just been applied, to this replica's own replication stream.
@@ -107,38 +138,3 @@ class StreamApplier:
             self._replication.forward(self._transaction_bytes, self._transaction_commands)
             self._transaction_bytes.clear()
             self._transaction_commands.clear()
-
-
-def _apply_replicated_command(core: NodeCore, hooks: ReplicationHooks, client: Client, args: list[bytes]) -> None:
-    """Execute the replicated command `args` as `client`, which represents this node's primary, and discard the reply.
-
-    The primary would take a reply for a request. Errors are logged, not raised; they mean that this replica's data may
-    differ from the primary's.
-
-    Raises: MissingDatabaseError if the command names a database that this node lacks.
-    """
-    client.last_seen_ms = core.now_ms
-    client.commands += 1
-    if core.commands.has_renames:
-        args = restore_propagated_name(core.commands, args)
-    try:
-        hooks.execute(client, args)
-    except MissingDatabaseError:
-        raise
-    except CommandError as error:
-        core.stats.record_error(error.code)
-        core.stats.unexpected_error_replies += 1
-        log.critical(
-            "This replica is sending an error to its master: '%s' after processing the command '%s'",
-            error.text,
-            args[0].decode("utf-8", "replace"),
-        )
-        return
-    except Exception:  # A bug must not break the link: the offset has to stay in step with the stream.
-        core.stats.unexpected_error_replies += 1
-        log.exception(
-            "Internal error while applying %r of the replication stream. This replica may now differ from its primary. "
-            "To copy the data again, restart it without its RDB file and AOF.",
-            args[0][:64],
-        )
-        core.context.discard_effects()

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import re
 from enum import Enum
+from itertools import pairwise
 
 from msgspec import Struct
 
@@ -92,6 +93,8 @@ class FullResync(Struct, frozen=True):
     offset: int
     is_behind: bool = False
     """A hashslot primary has all writes of this replica, and only its backlog does not reach back far enough."""
+    shared_offset: int = 0
+    """The offset up to which a hashslot primary's stream equals this replica's."""
 
 
 class PartialResync(Struct, frozen=True):
@@ -323,7 +326,9 @@ class SyncSession:
         tokens = text.split() or [""]
         if tokens[0] == "+FULLRESYNC" and len(tokens) >= 3 and len(tokens[1]) == 40 and is_replication_offset(tokens[2]):
             self.step = SyncStep.HEADER
-            events.append(FullResync(tokens[1], int(tokens[2]), is_behind="BEHIND" in tokens[3:]))
+            shared = next((value for name, value in pairwise(tokens[3:]) if name == "SHARED"), "")
+            shared_offset = int(shared) if is_replication_offset(shared) else 0
+            events.append(FullResync(tokens[1], int(tokens[2]), "BEHIND" in tokens[3:], shared_offset))
         elif tokens[0] == "+CONTINUE" and self._info.replid != "?":
             self.step = SyncStep.STREAM
             events.append(PartialResync(tokens[1] if len(tokens) > 1 and len(tokens[1]) == 40 else ""))

@@ -13,21 +13,17 @@ from typing import TYPE_CHECKING
 
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.synchronous import commits, in_sync_set, sync_queries, sync_state, sync_waits
-from hashslot.gossip.cron import TICK_MS
 from hashslot.gossip.sync_status import SyncStage
+from hashslot.node.base.logs import log
 from hashslot.node.native.shared_fields import SynchronousFields
 from hashslot.node.replication.connected_replica import ReplicaPhase
+from hashslot.node.replication.late_commits import OVERDUE_NS, CommitStage, LateCommits
 from hashslot.node.state.client import SlowPathFlags
 from hashslot.node.state.core import NodeCore
 
 if TYPE_CHECKING:
     from hashslot.node.replication.connected_replica import ConnectedReplica
     from hashslot.node.replication.state import Replication
-
-HOLD_TIMEOUTS = 2
-"""Held replies become UNCOMMITTED errors after this many node timeouts without a commit."""
-DISK_ERROR_HOLD_MS = 1200
-"""The same limit while this node cannot write its files. It allows one retry, and ends before a client repeats a write."""
 
 
 class SynchronousReplication(SynchronousFields):
@@ -45,6 +41,7 @@ class SynchronousReplication(SynchronousFields):
         self._core, self._replication, self._cluster = core, replication, cluster
         self._held = replication.held_replies
         self.has_too_few_replicas = False
+        self.late_commits = LateCommits(self._held)
         self.link = 0
         self.is_settled = False
         self._storage: str | None = None
@@ -62,7 +59,7 @@ class SynchronousReplication(SynchronousFields):
         is_synchronous, too_few = in_sync_set.is_synchronous(cluster), in_sync_set.has_too_few_replicas(cluster)
         can_commit = not is_synchronous or in_sync_set.can_commit(cluster, self._core.io.monotonic_ms())
         if not can_commit or (is_synchronous and too_few and not self.has_too_few_replicas):
-            held.drop_all()
+            held.give_up()
         if too_few != self.has_too_few_replicas:
             self.has_too_few_replicas = too_few
             self._replication.primary_side.refresh()
@@ -83,18 +80,39 @@ class SynchronousReplication(SynchronousFields):
         self.link = 0
         self._held.on_wait = None
         if self._held.is_synchronous:
-            self._held.drop_all()
+            self._held.give_up()
         if (replica_side := self._replication.replica_side) is not None and replica_side.is_connected:
             self._core.io.call_soon(lambda: replica_side.disconnect("this node cannot save its cluster config file"))
 
     def tick(self) -> None:
-        """Report a change of the AOF's health, and drop the held replies if none has been released for too long."""
+        """Report a change of the AOF's health, and stop the writes and waits whose commit takes too long."""
         cluster = self._cluster
         has_aof_error = bool(self._core.flags.mask & SlowPathFlags.AOF_FAILED)
         if cluster.sync.is_in_use and has_aof_error != cluster.has_aof_error:
             self._core.io.run_cluster(partial(cluster.set_aof_error, has_aof_error))
-        limit_ms = DISK_ERROR_HOLD_MS if cluster.cannot_store else HOLD_TIMEOUTS * cluster.settings.node_timeout_ms
-        self._held.tick(limit_ms // TICK_MS)
+        stage = self.late_commits.stage
+        self.late_commits.tick(self._held.read_clock_ns(), is_primary=not self._replication.is_replica)
+        if self.late_commits.stage is not stage:
+            self._apply_commit_stage(self.late_commits.stage)
+
+    @property
+    def is_commit_late(self) -> bool:
+        """Whether this primary starts no write, because an earlier one has yet to be committed."""
+        return self.late_commits.stage is not CommitStage.PROMPT
+
+    @property
+    def refuses_writes(self) -> bool:
+        """Whether writes get NOREPLICAS: because of `min-sync-replicas`, or because a commit is overdue."""
+        return self.has_too_few_replicas or self.late_commits.stage is CommitStage.OVERDUE
+
+    def _apply_commit_stage(self, stage: CommitStage) -> None:
+        """Let writes run, wait or fail, as `stage` says."""
+        if stage is CommitStage.OVERDUE:
+            log.warning("A write has not been committed within %d s. Writes are refused until it is.", OVERDUE_NS // 10**9)
+        self._replication.primary_side.refresh()
+        self._core.pause.pause_for_commit(stage is CommitStage.LATE)
+        if stage is CommitStage.PROMPT:
+            self._replication.hooks.on_commits_resumed()
 
     # The primary ------------------------------------------------------------------------------------------------------
 
@@ -135,6 +153,10 @@ class SynchronousReplication(SynchronousFields):
             return False
         self._core.io.run_cluster(lambda now_ms: self._cluster.on_sync_accepted(now_ms, is_full=is_full))
         return not self._cluster.is_abstaining
+
+    def leave_in_sync_set(self) -> None:
+        """Give up this replica's claim to have all committed writes, as if its full sync had already begun."""
+        self._core.io.run_cluster(lambda now_ms: self._cluster.on_sync_accepted(now_ms, is_full=True))
 
     def on_notice(self) -> None:
         """Release the reads on this replica whose data is committed, after a notice of its primary has been recorded."""

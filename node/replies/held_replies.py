@@ -3,15 +3,20 @@
 At the end of an event-loop iteration, each connection with output asks `HeldReplies.decide`. The output waits while the
 offset that it reveals is beyond the `ReplyTracker`'s, or while the `LeaseGuard` doubts that this node is still the
 primary. A connection that waits is not read from, so it holds at most one iteration's replies.
+
+In a synchronous shard, a wait that does not end in a commit ends in an error. But a reply that carries the only copy of
+removed data, such as that of LPOP, is kept for as long as it can still become true: an error would lose the data if the
+removal were committed later. Such a reply outlasts timeouts, a lost lease and a change of role.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from enum import Enum
+from typing import Protocol
 
 from hashslot.node.native.shared_fields import HeldRepliesFields
-from hashslot.node.replies.gate import GuardVerdict, HeldConnection, LeaseGuard
+from hashslot.node.replies.gate import FOREVER_NS, GuardVerdict, HeldConnection, LeaseGuard
 from hashslot.node.replies.reply_tracker import UNLIMITED, ReplyPolicy, ReplyTracker
 
 UNSENT_STREAM_WAIT_MAX_NS = 500_000_000
@@ -25,30 +30,38 @@ class HoldReason(Enum):
     DOUBT = "the writes may exist only in this process, which may be replaced"
 
 
+class HeldOutput(HeldConnection, Protocol):
+    """The output of one or more connections that waits in `HeldReplies`."""
+
+    carries_removed_data: bool
+
+
 class HeldReplies(HeldRepliesFields):
     """The connections whose output waits, each with the replication offset that its output reveals.
 
     Attributes:
         guard: The lease guard of a cluster node, or None on a standalone server.
         is_synchronous: The shard replicates synchronously, so output that reveals uncommitted data waits for the commit.
+        is_stream_behind: The memory has writes that the replication stream lacks, so no offset stands for them. A script is
+            suspended, or the node has diverged (`replication/divergence.py`).
         on_wait: Called when output starts to wait, if that is what makes the node ask for progress.
         unsent_since_ns: Since when part of the replication stream has not left this host, or 0 if all of it has.
-        waiting: The held connections, each with its offset. The native engine adds and releases those that only wait
-            for a policy (`native/net/held_replies.pxi`).
-        ticks_stalled: For how many ticks no held output has been released.
+        waiting: The held connections, each with its offset and the guard's time at which the wait began. The native engine
+            adds and releases those that only wait for a policy (`native/net/held_replies.pxi`).
     """
 
-    __slots__ = ("guard", "on_wait", "ticks_stalled", "tracker", "waiting")
+    __slots__ = ("_after_script", "_has_diverged", "guard", "on_wait", "tracker", "waiting")
 
     def __init__(self) -> None:
         """Create an empty queue for replies that must wait for the disk or the replicas. At first, none has to."""
         self.tracker = ReplyTracker()
         self.guard: LeaseGuard | None = None
-        self.is_synchronous = False
+        self.is_synchronous = self.is_stream_behind = self._has_diverged = False
         self.on_wait: Callable[[], None] | None = None
         self.unsent_since_ns = 0
-        self.waiting: dict[HeldConnection, tuple[int, HoldReason]] = {}
-        self.ticks_stalled = 0
+        self.waiting: dict[HeldOutput, tuple[int, HoldReason, int]] = {}
+        self._after_script: dict[HeldOutput, None] = {}
+        """The output that waits for a suspended script to end, and only then gets its offset."""
 
     def __bool__(self) -> bool:
         """Return whether any output is held."""
@@ -57,6 +70,10 @@ class HeldReplies(HeldRepliesFields):
     def attach_guard(self, guard: LeaseGuard) -> None:
         """Register the lease `guard`, so that replies are also held while this primary may have been replaced."""
         self.guard = guard
+
+    def read_clock_ns(self) -> int:
+        """Return the guard's time, or 0 on a standalone server, whose waits have no limit."""
+        return 0 if self.guard is None else self.guard.clock_ns()
 
     def get_revealed_offset(self, stream_offset: int, write_offset: int) -> int:
         """Return the replication offset that must be safely stored before a client's replies may be sent.
@@ -68,17 +85,22 @@ class HeldReplies(HeldRepliesFields):
         spares_readers = self.tracker.spares_readers and not self.is_synchronous
         return min(stream_offset, write_offset) if spares_readers else stream_offset
 
-    def decide(self, connection: HeldConnection, offset: int) -> GuardVerdict:
+    def decide(self, connection: HeldOutput, offset: int) -> GuardVerdict:
         """Decide whether `connection` may send its replies now (PROCEED), must WAIT, or must DROP them.
 
         `offset` is the replication offset of the data that the replies show, or 0 if they depend on no recent write. After
         WAIT, `connection.on_released` is called when the wait ends.
         """
+        if offset and self.is_stream_behind and self.is_synchronous:
+            if self._has_diverged:
+                return GuardVerdict.DROP
+            self._after_script[connection] = None
+            return GuardVerdict.WAIT
         tracker = self.tracker
-        verdict = GuardVerdict.WAIT if offset > tracker.offset else self._ask_guard(offset)
+        verdict = GuardVerdict.WAIT if offset > tracker.offset else self._ask_guard(connection, offset)
         if verdict is GuardVerdict.WAIT:
             in_doubt = offset <= tracker.offset or tracker.is_limited_by(ReplyPolicy.SENT, offset)
-            self.waiting[connection] = offset, HoldReason.DOUBT if in_doubt else HoldReason.POLICY
+            self.waiting[connection] = offset, HoldReason.DOUBT if in_doubt else HoldReason.POLICY, self.read_clock_ns()
             if in_doubt and self.guard is not None:
                 self.guard.recheck_while(lambda: bool(self.waiting and self.unsent_since_ns))
             if self.on_wait is not None:
@@ -94,9 +116,28 @@ class HeldReplies(HeldRepliesFields):
         if verdict is not GuardVerdict.WAIT:
             action(verdict is GuardVerdict.PROCEED)
 
-    def remove(self, connection: HeldConnection) -> None:
+    def remove(self, connection: HeldOutput) -> None:
         """Forget `connection`, which has been closed."""
         self.waiting.pop(connection, None)
+        self._after_script.pop(connection, None)
+
+    # Writes that the stream lacks -------------------------------------------------------------------------------------
+
+    def on_script_suspended(self) -> None:
+        """Keep the messages and notifications of a script from overtaking its writes, which are propagated at its end."""
+        self.is_stream_behind = True
+
+    def on_script_ended(self, offset: int) -> None:
+        """Let the output that has waited for a suspended script wait for `offset`, at which that script's writes end."""
+        self.is_stream_behind = self._has_diverged
+        held, self._after_script = self._after_script, {}
+        for connection in held:
+            if (verdict := self.decide(connection, offset)) is not GuardVerdict.WAIT:
+                connection.on_released(verdict is GuardVerdict.PROCEED)
+
+    def set_diverged(self, has_diverged: bool) -> None:
+        """Drop all new output that reveals data while the node `has_diverged` from its replication stream."""
+        self.is_stream_behind = self._has_diverged = has_diverged
 
     # Progress ---------------------------------------------------------------------------------------------------------
 
@@ -136,59 +177,80 @@ class HeldReplies(HeldRepliesFields):
 
         None means that the shard does not replicate synchronously, so no reply waits for a commit.
         """
+        if offset is None and self.guard is not None and self.is_synchronous and not self.guard.is_serving_primary():
+            self.drop_beyond(0)  # Nothing would show any more whether those writes have survived.
         self.is_synchronous = offset is not None
         self.set_limit(ReplyPolicy.COMMITTED, UNLIMITED if offset is None else offset)
-
-    def tick(self, ticks_max: int) -> None:
-        """Count one timer tick, and drop all held replies if none has been released for more than `ticks_max` ticks.
-
-        This applies only to synchronous replication.
-        """
-        self.ticks_stalled = self.ticks_stalled + 1 if self.waiting and self.is_synchronous else 0
-        if self.ticks_stalled > ticks_max:
-            self.drop_all()
 
     def on_released(self, kept: bool) -> None:
         """Release or drop the held replies, now that this primary knows whether it still owns its slots.
 
-        If it does (`kept`), the replies that wait for nothing else are sent. Otherwise all are dropped.
+        If it does (`kept`), the replies that wait for nothing else are sent. Otherwise their waits end.
         """
         if kept:
             self._release()
         else:
-            self.drop_all()
+            self.give_up()
 
-    def drop_all(self) -> None:
-        """End all waits without sending the output, because the writes that it reveals may be lost."""
-        held, self.waiting, self.ticks_stalled = self.waiting, {}, 0
-        for connection in held:
+    def find_oldest_uncommitted(self) -> tuple[int, int] | None:
+        """Return the offset and the start of the oldest wait for a policy, or None if there is no such wait."""
+        for offset, _, since_ns in self.waiting.values():
+            if offset > self.tracker.offset:
+                return offset, since_ns
+        return None
+
+    def give_up(self, before_ns: int = FOREVER_NS) -> None:
+        """End the waits that began `before_ns` without sending the output, because its writes may or may not survive.
+
+        Output that carries removed data waits on.
+        """
+        for connection, (offset, _, since_ns) in list(self.waiting.items()):
+            if since_ns < before_ns and not self._must_keep(connection, offset):
+                self._drop(connection)
+
+    def drop_beyond(self, shared_offset: int) -> None:
+        """Like `give_up`, but also drop the removals beyond `shared_offset`, which the shard's history will not include."""
+        self.give_up()
+        for connection, (offset, _, _) in list(self.waiting.items()):
+            if offset > shared_offset:
+                self._drop(connection)
+
+    def _must_keep(self, connection: HeldOutput, offset: int) -> bool:
+        """Return whether only the fate of the writes up to `offset` may end the wait of `connection`."""
+        return self.is_synchronous and offset > 0 and connection.carries_removed_data
+
+    def _drop(self, connection: HeldOutput) -> None:
+        """End the wait of `connection` without sending its output, unless ending another wait has already ended it."""
+        if self.waiting.pop(connection, None) is not None:
             connection.on_released(False)
 
     def _release(self) -> None:
         """End the wait of each connection whose output may now be sent, or must be dropped."""
-        for connection, (offset, reason) in list(self.waiting.items()):
+        for connection, (offset, reason, _) in list(self.waiting.items()):
             if offset > self.tracker.offset or connection not in self.waiting:
                 continue
-            verdict = self._ask_guard(offset)
+            verdict = self._ask_guard(connection, offset)
             if verdict is GuardVerdict.WAIT or self.waiting.pop(connection, None) is None:
                 continue
-            self.ticks_stalled = 0
             is_deposed = reason is HoldReason.DOUBT and self.guard is not None and not self.guard.is_serving_primary()
             connection.on_released(verdict is GuardVerdict.PROCEED and not is_deposed)
 
-    def _ask_guard(self, offset: int) -> GuardVerdict:
-        """Return whether this primary's lease lets a reply be sent now, or the reply must wait or be dropped.
+    def _ask_guard(self, connection: HeldOutput, offset: int) -> GuardVerdict:
+        """Return whether this primary's lease lets the output of `connection` be sent now, or it must wait or be dropped.
 
-        `offset` is the replication offset of the data that the reply reveals, or 0 if it depends on no recent write.
+        `offset` is the replication offset of the data that it reveals, or 0 if it depends on no recent write. A committed
+        removal needs no lease, because every possible successor has it.
         """
         guard = self.guard
         if guard is None or guard.clock_ns() < (guard.reply_until_ns if offset else guard.lease_end_ns):
             return GuardVerdict.PROCEED
-        return guard.decide(self, executed=True)
+        return GuardVerdict.PROCEED if self._must_keep(connection, offset) else guard.decide(self, executed=True)
 
 
 class _HeldAction:
     """A callback that waits in the queue like a connection."""
+
+    carries_removed_data = False
 
     def __init__(self, action: Callable[[bool], object]) -> None:
         """Wrap `action` so that it waits like a held reply. It is called with True on release, or with False on a drop."""

@@ -2,8 +2,11 @@
 
 A script runs on its own stack (a greenlet). Lua calls `BusyScript.poll` a few times per millisecond. Once the
 script has run for `busy-reply-threshold`, `poll` switches to the event loop, and a loop callback switches back for the
-next slice. The node's background work is paused meanwhile (the BUSY slow-path flag, `NodeIO.call_later`), so the
-partial effects of a script are never visible.
+next slice.
+
+The invariant: **a script is one step for everything outside it.** While it is suspended, the node's background work waits
+(the BUSY slow-path flag, `NodeIO.call_later`). So do changes of its role and slots (`net/cluster_bus/bus.py`), and in a
+synchronous shard the script's own messages and notifications (`replies/held_replies.py`).
 """
 
 from __future__ import annotations
@@ -19,6 +22,7 @@ from hashslot.node.protocol.deferred import Deferred
 from hashslot.node.protocol.errors import CommandError, make_internal_error
 from hashslot.node.protocol.registry import Args
 from hashslot.node.protocol.resp import Reply
+from hashslot.node.replication.state import Replication
 from hashslot.node.state.client import Client, SlowPathFlags
 from hashslot.node.state.core import NodeCore
 
@@ -63,11 +67,11 @@ class NativeScripts(Protocol):
 class BusyScript:
     """Tracks the running time of the current script, suspends it when it is slow, and lets it be killed."""
 
-    def __init__(self, core: NodeCore, rdb_saver: RdbSaver) -> None:
+    def __init__(self, core: NodeCore, rdb_saver: RdbSaver, replication: Replication) -> None:
         """Create the supervisor of a node's scripts, which suspends one that exceeds `busy-reply-threshold` and can
         kill it.
         """
-        self._core, self._rdb_saver = core, rdb_saver
+        self._core, self._rdb_saver, self._replication = core, rdb_saver, replication
         self.request: Args = []
         """The EVAL or FCALL request that is running, as the client sent it."""
         self.name = b""
@@ -88,6 +92,7 @@ class BusyScript:
         self._reply = Deferred()
         self._saved_context: list[Any] = []
         self._deferred_actions: list[Callable[[], None]] = []
+        self._on_step_ended: Callable[[Client], None] = lambda client: None
 
     # Running ------------------------------------------------------------------------------------------------------
 
@@ -126,6 +131,10 @@ class BusyScript:
         """Register the `native` engine, so that it keeps running the commands of its scripts after a suspension."""
         self.native = native
 
+    def attach_cluster(self, on_step_ended: Callable[[Client], None]) -> None:
+        """Call `on_step_ended` with the client of each suspended script when it has ended, before any other request runs."""
+        self._on_step_ended = on_step_ended
+
     def begin_native(self, elapsed_ns: int) -> None:
         """Supervise a script that has been running in the native engine's greenlet for `elapsed_ns`, until `end`."""
         self._start_clock(elapsed_ns)
@@ -145,6 +154,7 @@ class BusyScript:
             "%s KILL command.", self._core.config.busy_reply_threshold, self.kind.value
         )  # fmt: skip
         self._suspended_worker = worker
+        self._replication.held_replies.on_script_suspended()
         self._suspend()
         self._reply = Deferred(blocks_client=True)
         return self._reply
@@ -224,7 +234,7 @@ class BusyScript:
             self._suspend()
             context.now_ms = now_ms
             return
-        context.now_ms = now_ms
+        client, context.now_ms = context.client, now_ms
         self.is_suspended = False
         try:
             reply = self._finish(result)
@@ -238,9 +248,19 @@ class BusyScript:
         context.discard_effects()
         context.may_block = True
         self._reply.resolve(reply)
+        if not self.is_suspended:  # Otherwise the script's transaction has gone on to another slow one.
+            self._end_step(client)
+
+    def _end_step(self, client: Client) -> None:
+        """Let everything continue that has waited for the script of `client`, whose writes have now been propagated."""
+        io, replication = self._core.io, self._replication
+        replication.flush()
+        replication.held_replies.on_script_ended(replication.offset)
+        self._on_step_ended(client)
+        io.resume_clients()
         actions, self._deferred_actions = self._deferred_actions, []
         for action in actions:
-            core.io.call_soon(action)
+            io.call_later(0, action)  # It waits again if another script has been suspended by then.
 
     def call_after_script(self, action: Callable[[], None]) -> None:
         """Schedule `action` to run on the event loop after the suspended script has ended."""

@@ -119,14 +119,14 @@ class Libraries:
         self._library_set.add(self._compile_library(code))
         return name
 
-    def _compile_library(self, code: bytes) -> Library:
+    def _compile_library(self, code: bytes, *, is_stored: bool = False) -> Library:
         """Run the library source `code` and return the library with the functions that it registered.
 
         Raises: CommandError if the code is invalid or registers no function.
         """
         name, text = parse_library_header(code)
         functions = []
-        registered, vm_bytes = self._runner.load_library(text)
+        registered, vm_bytes = self._runner.load_library(text, is_stored=is_stored)
         for function_name, body, index, description, flag_text in registered:
             flag_names = flag_text.decode().split()
             flags = parse_flags(flag_names, "unknown flag given: ")
@@ -173,14 +173,14 @@ class Libraries:
         """Return the source of each library, for an RDB file, a replica or FUNCTION DUMP."""
         return [library.code for library in self.by_name.values()]
 
-    def compile_all(self, sources: Iterable[bytes]) -> LibrarySet:
+    def compile_all(self, sources: Iterable[bytes], *, is_stored: bool = False) -> LibrarySet:
         """Compile the function library `sources` and return them as a set, which `replace_all` can then install.
 
-        The sources come from an RDB file, a primary or FUNCTION RESTORE.
+        The sources come from RDB data (`is_stored`) or from FUNCTION RESTORE.
 
         Raises: CommandError if one cannot be loaded.
         """
-        return LibrarySet(map(self._compile_library, sources))
+        return LibrarySet(self._compile_library(source, is_stored=is_stored) for source in sources)
 
     def replace_all(self, library_set: LibrarySet) -> None:
         """Replace the node's libraries with `library_set`."""

@@ -7,7 +7,7 @@ native engine" only if the script needs Python: for a command on the slow path, 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from typing import TYPE_CHECKING, Any, Protocol
 
 from hashslot.node.clients.blocking import BlockedClients
@@ -123,8 +123,11 @@ class ScriptRunner:
         finally:
             self._release_garbage()
 
-    def load_library(self, text: bytes) -> tuple[list[RegisteredFunction], int]:
-        """Run the function library source `text` under the FUNCTION LOAD time limit.
+    def load_library(self, text: bytes, *, is_stored: bool) -> tuple[list[RegisteredFunction], int]:
+        """Run the function library source `text`.
+
+        The time limit of FUNCTION LOAD does not apply to a library that `is_stored` in RDB data, or comes from a primary or
+        the AOF. It has passed that limit once, and a stall must not make it fail now.
 
         Returns: The functions that it registered, and an estimate of the Lua memory that it keeps, in bytes.
 
@@ -134,7 +137,8 @@ class ScriptRunner:
 
         try:
             before = self.interpreter.get_memory_used()
-            with self.busy.limit_load_time():
+            is_replay = is_stored or self._core.context.client.is_primary
+            with nullcontext() if is_replay else self.busy.limit_load_time():
                 functions = self.interpreter.load_library(text)
             if self.memory_used > before + _LOAD_GARBAGE_MAX:
                 self.collect_garbage()

@@ -82,6 +82,7 @@ class FileSettings:
     auto_aof_rewrite_percentage = Int(100)
     auto_aof_rewrite_min_size = MemorySize(64 * MB)
     aof_load_corrupt_tail_max_size = Int(0, high=LLONG_MAX)
+    aof_load_failed_commands = Bool(False)
     aof_load_truncated = Bool(True)
     aof_retention = Int(3600)
     aof_retention_max_size = MemorySize(4096 * MB)

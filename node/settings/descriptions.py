@@ -25,6 +25,9 @@ SUPPORTED = {
         "If the AOF is malformed fewer than this many bytes before its end, move those bytes to a backup file and start. "
         "0: startup fails."
     ),
+    "aof-load-failed-commands": (
+        "If a command of the AOF fails while it is loaded, skip it and rewrite the AOF. With `no`, startup fails."
+    ),
     "aof-load-truncated": (
         "If the AOF ends in the middle of a command, truncate it there and start. With `no`, startup fails."
     ),
@@ -367,7 +370,7 @@ _NO_EFFECT_BY_REASON = {
     "Arrays have only one encoding.": "array-slice-size array-sparse-kmax array-sparse-kmin",
     "Sockets are not marked.": "socket-mark-id",
     "Multipath TCP is not used.": "mptcp repl-mptcp",
-    "Errors in the replication stream are always logged.": "propagation-error-behavior",
+    "A replica on which a command of its primary fails syncs again.": "propagation-error-behavior",
     "Obsolete AOF files are always deleted.": "aof-disable-auto-gc",
     "RDB checksums are always written and verified.": "rdbchecksum",
     "FLUSHALL and FLUSHDB always free memory incrementally after replying.": "lazyfree-lazy-user-flush",

@@ -201,6 +201,10 @@ class Client(ClientFields):
     While the client is blocked, `blocked_key_count` is the number of keys it waits for, and `arg_bytes` is the size of
     its request. `is_controller` says whether it has logged in with the launcher's secret (`node/access/launcher_login.py`).
     `migration_flag` marks the connection of an atomic migration in CLIENT LIST: "E" on the source, and "i" on the target.
+    `has_removed_data` says that a reply on its way to the held replies carries the only copy of removed data.
+    `replay_error`, if `is_primary`, is the first of its commands that has failed here, and why (`replication/replay.py`).
+    `spent_ns` is the execution time that its blocked request has used so far, and `write_offset` is the replication
+    offset after its last write, which WAIT waits for.
     """
 
     __slots__ = (
@@ -308,14 +312,13 @@ class Client(ClientFields):
         """Close the connection once pending output is sent."""
         self.last_request: Sequence[bytes] = ()
         """The first two arguments of the last request, which identify the command."""
-        self.spent_ns = 0
-        """The execution time that the client's blocked request has used so far."""
+        self.spent_ns = self.write_offset = 0
         self.commands = self.received = self.sent = 0
         """Requests run, bytes received and bytes sent in Python. `get_native_totals` has the rest."""
         self.blocked_key_count = self.query_bytes = self.arg_bytes = self.output_bytes = 0
         self.output_limit_since_ms = 0
-        self.write_offset = 0
-        """The replication offset after this client's last write, which WAIT waits for."""
+        self.has_removed_data = False
+        self.replay_error: str | None = None
         self.send: Callable[[bytes], None] = _discard_output
         """Send encoded bytes outside the normal reply sequence (push messages, the replication stream)."""
         self.disable_write_buffering: Callable[[], object] = _do_nothing
@@ -351,6 +354,12 @@ class Client(ClientFields):
     def is_local(self) -> bool:
         """Whether the client is on this machine: it uses a Unix socket or a loopback address."""
         return self.unix or self.ip == "::1" or self.ip.startswith("127.") or self.ip.startswith("::ffff:127.")
+
+    def take_removal_mark(self) -> bool:
+        """Return `has_removed_data` for the output so far, and reset it unless a suspended script still owes its reply."""
+        has_removed_data = self.has_removed_data
+        self.has_removed_data = has_removed_data and self.blocked_on is not None
+        return has_removed_data
 
     def set_protocol(self, version: int) -> None:
         """Switch the client to RESP `version`, 2 or 3 (HELLO)."""

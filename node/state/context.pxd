@@ -41,5 +41,6 @@ cdef class Context(shared_fields.ContextFields):
     cdef inline _seek_for_change(self, bytes key)
     cdef inline _save_for_snapshots(self, bytes key)
     cpdef modified(self, event, bytes key)
+    cpdef hand_out(self)
     cpdef notify(self, event, bytes key)
     cpdef notify_fields(self, event, key, fields)

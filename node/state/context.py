@@ -469,6 +469,10 @@ class Context(shared_fields.ContextFields):
         self.dirty += 1
         self.notify(event, key)
 
+    def hand_out(self) -> None:
+        """Record that the reply has the only copy of data that the request removes, so that no error may replace it."""
+        self.client.has_removed_data = True
+
     def notify(self, event: str, key: bytes) -> None:
         """Report `event` on `key` to WATCH, blocked clients, client tracking and keyspace notifications.
 

@@ -1,4 +1,4 @@
-"""Why requests wait: CLIENT PAUSE, a shutdown, a failover, unconfirmed writes, a slow disk and simulated partitions."""
+"""Why requests wait: CLIENT PAUSE, a shutdown, a failover, late writes, a slow disk and simulated partitions."""
 
 from __future__ import annotations
 
@@ -24,6 +24,7 @@ class PausePurpose(IntEnum):
     """A replica is catching up for a manual failover. It ends at a time of `NodeIO.monotonic_ms`."""
     SHUTDOWN = auto()
     UNCONFIRMED_WRITES = auto()
+    LATE_COMMIT = auto()
     OVERDUE_FSYNC = auto()
     PARTITION = auto()
 
@@ -78,9 +79,9 @@ class Pauses:
         return PausePurpose.OVERDUE_FSYNC in self._ends_ms
 
     @property
-    def is_only_for_fsync(self) -> bool:
-        """Whether an overdue fsync is the only reason why requests wait."""
-        return self.is_waiting_for_fsync and len(self._ends_ms) == 1
+    def is_only_for_earlier_writes(self) -> bool:
+        """Whether requests wait only for an overdue fsync or a late commit."""
+        return self.is_active and self._ends_ms.keys() <= {PausePurpose.OVERDUE_FSYNC, PausePurpose.LATE_COMMIT}
 
     @property
     def is_only_for_failover(self) -> bool:
@@ -100,7 +101,7 @@ class Pauses:
         """
         if self.is_only_for_failover:
             return self._is_successor_known
-        return self.is_only_for_fsync or (self.pauses_replication and not self.admitted_client_id)
+        return self.is_only_for_earlier_writes or (self.pauses_replication and not self.admitted_client_id)
 
     def get_remaining_ms(self, monotonic_ms: int) -> int:
         """Return the time until CLIENT PAUSE and the pause of a manual failover have both timed out."""
@@ -144,6 +145,10 @@ class Pauses:
         paused write has not been executed, so its client can still be safely redirected or given an error.
         """
         self._set_end(PausePurpose.UNCONFIRMED_WRITES, LLONG_MAX if unconfirmed else 0)
+
+    def pause_for_commit(self, is_late: bool) -> None:
+        """Pause writes while the commit of an earlier one `is_late` (`replication/late_commits.py`)."""
+        self._set_end(PausePurpose.LATE_COMMIT, LLONG_MAX if is_late else 0)
 
     def pause_for_fsync(self, is_overdue: bool) -> None:
         """Pause writes while an fsync `is_overdue`, so that a power loss takes at most two seconds of them."""

@@ -429,6 +429,7 @@ def hgetdel(ctx: Context, args: Args) -> Reply:
         replies.append(None if field in seen else hash_value.get(field))
         seen.add(field)
     _delete_fields(ctx, key, hash_value, fields)
+    ctx.hand_out()
     return replies
 
 

@@ -158,6 +158,7 @@ def json_arrpop(ctx: Context, args: Args) -> Reply:
     replies = [None if match is None else pop(match) for match in _select_arrays(document, path)]
     if popped:
         ctx.modified("json.arrpop", args[1])
+        ctx.hand_out()
         if format != b"STRINGS":
             ctx.propagate(args[0], args[1], *rest)  # the replication stream uses RESP2, where FORMAT is an error
     return replies[-1] if path.legacy else replies

@@ -218,6 +218,7 @@ def _execute_pop(ctx: Context, args: Args, head: bool) -> Reply:
             return None
         value = list_value.pop(head, ctx.config)
         record_pop(ctx, key, list_value, head, 1)
+        ctx.hand_out()
         return value
     if len(args) > 3:
         raise arity_error("lpop" if head else "rpop")
@@ -229,6 +230,7 @@ def _execute_pop(ctx: Context, args: Args, head: bool) -> Reply:
         return []
     values = list_value.pop_many(count, head, ctx.config)
     record_pop(ctx, key, list_value, head, len(values))
+    ctx.hand_out()
     return values
 
 
@@ -279,6 +281,7 @@ def _pop_or_block(ctx: Context, args: Args, head: bool) -> Reply:
         if list_value is not None:
             value = list_value.pop(head, ctx.config)
             record_pop(ctx, key, list_value, head, 1)
+            ctx.hand_out()
             ctx.propagate(b"LPOP" if head else b"RPOP", key)
             return [key, value]
     return ctx.block(args, keys, List, wait_ms, NULL_ARRAY)

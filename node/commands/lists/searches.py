@@ -150,6 +150,7 @@ def _pop_for_lmpop(ctx: Context, key: bytes, list_value: List, head: bool, count
     """
     values = list_value.pop_many(count, head, ctx.config)
     record_pop(ctx, key, list_value, head, len(values))
+    ctx.hand_out()
     ctx.propagate(b"LPOP" if head else b"RPOP", key, len(values))
     return [key, values]
 

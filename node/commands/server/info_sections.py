@@ -23,6 +23,7 @@ from hashslot.node.native.choice import FALLBACK_REASON
 from hashslot.node.protocol.registry import Command
 from hashslot.node.protocol.resp import ReusedArray
 from hashslot.node.replication.discarded import has_files_set_aside
+from hashslot.node.replication.info_fields import build_info_fields
 from hashslot.node.settings.compound_types import format_trimmed_float
 from hashslot.node.state.client import SlowPathFlags
 
@@ -154,7 +155,8 @@ def _format_pause_fields(node: Node) -> str:
     pause, reason, actions = node.pause, "none", "none"
     if pause.is_active:
         reason = "client_pause" if pause.until_ms else "failover_in_progress"
-        reason = "aof_fsync_delayed" if pause.is_only_for_fsync else reason
+        if pause.is_only_for_earlier_writes:
+            reason = "aof_fsync_delayed" if pause.is_waiting_for_fsync else "commit_delayed"
         reason = "shutdown_in_progress" if node.shutdown.is_pending else reason
         actions = "all" if pause.until_ms and not pause.only_writes else "write"
     timeout_ms = max(node.shutdown.remaining_ms, pause.get_remaining_ms(node.io.monotonic_ms())) if pause.is_active else 0
@@ -405,7 +407,7 @@ def _format_later_stats_fields(node: Node, commands_ns: int) -> str:
 
 def _format_replication_section(node: Node) -> str:
     """Format INFO replication: the node's role, its primary or replicas, and its offsets."""
-    return _format_fields(node.replication.info())
+    return _format_fields(build_info_fields(node.replication, node.core))
 
 
 def _format_cpu_section(node: Node) -> str:

@@ -219,6 +219,7 @@ def spop(ctx: Context, args: Args) -> Reply:
         return None
     member = set_value.pop_random(ctx.random, ctx.config)
     ctx.modified("spop", key)
+    ctx.hand_out()
     ctx.propagate(b"SREM", key, member)
     _delete_if_empty(ctx, key, set_value)
     return member
@@ -238,6 +239,7 @@ def _spop_with_count(ctx: Context, args: Args) -> Reply:
         return OrderedSet()
     config = ctx.config
     ctx.modified("spop", key)
+    ctx.hand_out()
     if count >= len(set_value):
         members = set_value.members()
         ctx.discard(key)

@@ -185,6 +185,7 @@ def pop_members(ctx: Context, key: bytes, zset: ZSet, highest: bool, count: int)
     popped = zset.read_ranks(start, start + count, True, highest)
     zset.remove_ranks(start, start + count)
     report_removal(ctx, key, zset, "zpopmax" if highest else "zpopmin", count)
+    ctx.hand_out()
     return popped
 
 

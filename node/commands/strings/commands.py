@@ -212,6 +212,8 @@ def _set_with_options(ctx: Context, args: Args) -> Reply:
         is_condition_met = not options.condition or ctx.contains(key) == (options.condition == b"XX")
     if not is_condition_met:
         return reply if options.get else None
+    if options.get:
+        ctx.hand_out()
     if expires_at_ms != NO_EXPIRY and ctx.is_already_expired(expires_at_ms):
         if ctx.contains(key):
             _delete_for_past_expiry(ctx, key)
@@ -436,6 +438,7 @@ def getset(ctx: Context, args: Args) -> Reply:
     before = _read_string(ctx, args[1])
     store_string(ctx, args[1], args[2], NO_EXPIRY)
     ctx.propagate(b"SET", args[1], args[2])
+    ctx.hand_out()
     return before
 
 
@@ -455,6 +458,7 @@ def getdel(ctx: Context, args: Args) -> Reply:
         ctx.discard(key)
         ctx.modified("del", key)
         ctx.propagate(b"UNLINK" if ctx.config.lazyfree_lazy_user_del else b"DEL", key)
+        ctx.hand_out()
     return value
 
 

@@ -56,15 +56,16 @@ static void poll_runner(Sandbox *sandbox) {
     PyGILState_Release(gil);
 }
 
-static int64_t monotonic_ns(void) {
+static int64_t read_clock_ns(clockid_t clock) {
     struct timespec now;
-    clock_gettime(CLOCK_MONOTONIC, &now);
+    clock_gettime(clock, &now);
     return (int64_t)now.tv_sec * 1000000000 + now.tv_nsec;
 }
 
 /* Do the work of on_tick, except for raising the error. */
 static void check_limits(lua_State *L, Sandbox *sandbox) {
-    int64_t now_ns = monotonic_ns();
+    /* The limit of a direct script counts CPU time, so that a pause of the process cannot end the script halfway. */
+    int64_t now_ns = read_clock_ns(sandbox->running.is_direct ? CLOCK_THREAD_CPUTIME_ID : CLOCK_MONOTONIC);
     sandbox->work = 0;
     if (!sandbox->started_ns) sandbox->started_ns = sandbox->polled_ns = now_ns;
     if (sandbox->memory.used > LUA_MEMORY_MAX) collect_garbage(L, &sandbox->memory);
@@ -81,7 +82,7 @@ static void check_limits(lua_State *L, Sandbox *sandbox) {
     sandbox->running.elapsed_ns = now_ns - sandbox->started_ns;
     poll_runner(sandbox);
     sandbox->ticks = 0;
-    sandbox->polled_ns = monotonic_ns();
+    sandbox->polled_ns = read_clock_ns(CLOCK_MONOTONIC);
     sandbox->hook_interval = is_slow ? INSTRUCTIONS_WHEN_SLOW : WORK_PER_TICK;
 }
 

@@ -128,8 +128,6 @@ cdef class ScriptFastPath:
         if self.lua is None or not self.lua.sandbox.running.is_suspended or client.native_transport is None:
             return
         service.refresh()
-        if service.feed.propagates and not service.node.propagator.is_grouping:
-            return  # the node has been promoted since the script began
         self.slice_link = client.native_transport
         service.select_client(self.slice_link)
         engine.atomic_depth, engine.is_atomic_in_python, engine.call.may_block = 1, True, False

@@ -51,7 +51,7 @@ cdef class NativeAcknowledgements:
         take_number_option(r, &index, b"FACK", &fsynced_offset)
         take_number_option(r, &index, b"SYNC", &sync_link)
         replica = self.replicas.get(link.client.id)
-        if index < r.argc or replica is None:
+        if index < r.argc or replica is None or offset > self.replication.offset:
             return False
         fsynced = None if fsynced_offset < 0 else fsynced_offset
         if self.needs_decision(replica) or (sync_link and not self.can_commit(replica, sync_link)):

@@ -47,13 +47,13 @@ cdef class DirectAof:
         writer.appended = writer.written
         writer.appended_offset = writer.written_offset = offset
         written_ns = service.read_guard_clock()
-        if direct.must_sync:
+        if direct.sync is not None:
             try:
-                os.fdatasync(direct.file.descriptor)
+                direct.sync(direct.file.descriptor)
             except OSError as error:
-                return self.enter_python(writer.fail_direct_fsync, (error,))
+                return self.enter_python(writer.on_loop_fsync_error, (error,))
             writer.synced, writer.synced_offset, self.gate.fsynced_offset = writer.written, offset, offset
-        cdef int64_t end_ns = service.read_guard_clock() if direct.must_sync else written_ns
+        cdef int64_t end_ns = service.read_guard_clock() if direct.sync is not None else written_ns
         if end_ns - start_ns >= direct.report_ms * 1000000:
             self.enter_python(writer.on_slow_direct_append, ((written_ns - start_ns) // 1000000, (end_ns - written_ns) // 1000000))
         return True

@@ -107,9 +107,11 @@ cdef class ReplicationApplier:
                 is_ack_requested[0], count = True, count + 1
                 batch.count = count
             self.discarded_replies.size = 0
+            if engine.has_lost_reply:
+                (<ClientFields>engine.call.client).replay_error = "a command has failed: out of memory"
             if count:
                 offset = batch.requests[count - 1].end
-            if count < batch.count or not count or engine.has_ready_keys:
+            if count < batch.count or not count or engine.has_ready_keys or (<ClientFields>engine.call.client).replay_error is not None:
                 break
             if engine.call.is_observed and self.service.dispatcher.relieve_indexer():
                 break

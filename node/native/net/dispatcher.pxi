@@ -166,6 +166,11 @@ cdef class Dispatcher:
         if engine.has_lost_reply:
             log.warning("Closing client %s: out of memory for the reply to its request", link.client.address)
             link.connection.abort()
+            if engine.reveals == REVEALS_WRITE and self.service.feed.propagates:
+                self.service.flush_to_python()
+                self.node.replication.divergence.on_write_lost("A request has ended halfway", MemoryError())
+                self.service.needs_event_loop = True
+                self.service.refresh()
         if engine.has_ready_keys:
             self.blocking.serve_ready_keys()
         return 0

@@ -9,9 +9,10 @@ cdef class HeldLinks:
 
     cdef ReplySender sender
     cdef list links
+    cdef readonly bint carries_removed_data
 
-    def __cinit__(self, ReplySender sender, list links):
-        self.sender, self.links = sender, links
+    def __cinit__(self, ReplySender sender, list links, bint carries_removed_data):
+        self.sender, self.links, self.carries_removed_data = sender, links, carries_removed_data
 
     def on_released(self, bint kept):
         """Send the held output if `kept`. Otherwise the writes that it reveals may be lost, and no client may see it."""
@@ -43,7 +44,7 @@ cdef class ReplySender:
         if guard is not None and now_ns >= guard.reply_until_ns:
             self.service.needs_event_loop = True  # the guard steps the cluster state machine
             return self.sort_and_hold(links, now_ns)
-        if self.tracker.offset < self.replication.offset:
+        if self.tracker.offset < self.replication.offset or self.queue.is_stream_behind:
             return self.sort_and_hold(links, now_ns)
         for link in links:
             self.send(link)
@@ -52,7 +53,7 @@ cdef class ReplySender:
     cdef int sort_and_hold(self, list links, int64_t now_ns) except -1:
         """Group `links` by the offset that their output reveals, and let the queue decide on each group."""
         cdef NativeTransport link
-        cdef list revealing = [], others = []
+        cdef list revealing = [], removing = [], others = []
         copy_borrowed_values()
         cdef LeaseGuardFields guard = self.service.guard
         cdef object offset = self.replication.offset
@@ -63,28 +64,30 @@ cdef class ReplySender:
             if link.unbuffered or link.connection is None:  # the replication stream is never held
                 self.send(link)
             elif link.may_reveal_uncommitted(self.uncommitted) if is_synchronous else disk_is_behind or link.needs_confirmation:
-                revealing.append(link)
+                (removing if is_synchronous and link.take_removal_mark() else revealing).append(link)
             elif not has_lease and (link.may_reveal_data() if is_synchronous else link.has_new_replies):
                 others.append(link)
             else:
                 self.send(link)
         if self.tracker.spares_readers:
             for link in revealing:
-                self.decide([link], self.queue.get_revealed_offset(offset, link.client.write_offset))
+                self.decide([link], self.queue.get_revealed_offset(offset, link.client.write_offset), False, now_ns)
         elif revealing:
-            self.decide(revealing, offset)
-        return self.decide(others, 0) if others else 0
+            self.decide(revealing, offset, False, now_ns)
+        if removing:
+            self.decide(removing, offset, True, now_ns)
+        return self.decide(others, 0, False, now_ns) if others else 0
 
-    cdef int decide(self, list links, offset) except -1:
+    cdef int decide(self, list links, offset, bint carries_removed_data, int64_t now_ns) except -1:
         """Hold the output of `links`, which reveals the data at `offset`, unless the queue decides on it at once."""
         cdef NativeTransport link
-        cdef HeldLinks entry = HeldLinks(self, links)
+        cdef HeldLinks entry = HeldLinks(self, links, carries_removed_data)
         for link in links:
             link.is_held, link.held_end = True, link.out.size
             link.has_new_replies = link.needs_confirmation = False
         queue = self.queue
-        if offset > self.tracker.offset and offset <= self.limits[POLICY_SENT] and queue.on_wait is None:
-            queue.waiting[entry] = offset, self.policy_reason  # all that `HeldReplies.decide` would do
+        if self.tracker.offset < offset <= self.limits[POLICY_SENT] and queue.on_wait is None and not queue.is_stream_behind:
+            queue.waiting[entry] = offset, self.policy_reason, now_ns  # all that `HeldReplies.decide` would do
             return 0
         self.service.counters.entries[ENTRY_REPLIES] += 1
         verdict = queue.decide(entry, offset)
@@ -111,7 +114,6 @@ cdef class ReplySender:
         self.service.feed.send_prompt_notices()  # first, because a writer may go on to read from a replica
         if released:
             copy_borrowed_values()
-            self.queue.ticks_stalled = 0
         for entry in released:
             if waiting.pop(entry, None) is not None:
                 entry.on_released(True)
@@ -121,6 +123,7 @@ cdef class ReplySender:
         """Send all output of a link that is not held."""
         link.is_queued = link.has_new_replies = link.needs_confirmation = False
         try:
+            link.take_removal_mark()
             link.send_output()
         except Exception:
             link.handle_internal_error()

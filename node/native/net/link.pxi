@@ -190,6 +190,13 @@ cdef class NativeTransport:
         """Record what the output from offset `start` on reveals."""
         add_output_label(&self.labels, start - self.released_end, self.out.size - self.released_end, reveals, ANY_SLOT)
 
+    cdef inline bint take_removal_mark(self) except -1:
+        """Return whether the new output carries the only copy of removed data. See `Client.take_removal_mark`."""
+        if self.client is None or not self.client.has_removed_data:
+            return False
+        self.client.has_removed_data = self.client.blocked_on is not None
+        return True
+
     cdef inline bint may_reveal_data(self) noexcept:
         """Return whether any output that has yet to pass the queue of held replies may depend on the data."""
         cdef const OutputLabel *first = <OutputLabel *>self.labels.data

@@ -82,6 +82,7 @@ cdef class PrimaryStream:
             self.read_and_apply()
         except Exception:
             log.exception("Internal error on the connection to the primary")
+            self.replication.divergence.begin()  # commands may have been applied, but not counted
             self.close()
             self.transport.abort()
             self.service.needs_event_loop = True
@@ -96,7 +97,7 @@ cdef class PrimaryStream:
             self.service.refresh()
         cdef DirectAppendFields direct = self.service.feed.aof.writer.direct
         cdef bint is_direct = self.can_apply()
-        cdef size_t size_max = STREAM_READ_SIZE if is_direct and (direct is None or not direct.must_sync) else READ_SIZE
+        cdef size_t size_max = STREAM_READ_SIZE if is_direct and (direct is None or direct.sync is None) else READ_SIZE
         cdef size_t size = len(self.rest)
         cdef ssize_t received = recv(self.fd, chunk + size, size_max, 0)
         cdef int error = errno if received < 0 else 0
@@ -187,6 +188,8 @@ cdef class PrimaryStream:
         while start != consumed and consumed < size and not (service.engine.has_ready_keys and applied):
             start, consumed = consumed, self.applier.apply(client, chunk, size, consumed, &is_ack_requested)
             service.is_primary_selected = True
+            if client.replay_error is not None and not self.check_success():
+                return size
             if applied < start:  # the commands close the gap that a notice has left
                 memmove(chunk + applied, chunk + start, consumed - start)
             applied += consumed - start
@@ -199,6 +202,11 @@ cdef class PrimaryStream:
         if applied < consumed:
             self.release_reads()
         return consumed
+
+    cdef bint check_success(self) except -1:
+        """Let Python handle a command that has failed, and return whether the connection goes on."""
+        self.enter_python()
+        return self.replica_side.check_success()
 
     cdef int store(self, const char *chunk, size_t applied, bint is_ack_requested) except -1:
         """Add the `applied` bytes of commands in `chunk` to the backlog and the AOF, and acknowledge them if that is due."""

@@ -201,7 +201,7 @@ cdef class ReplySender:
 
     cdef int send_or_hold(self, list links) except -1
     cdef int sort_and_hold(self, list links, int64_t now_ns) except -1
-    cdef int decide(self, list links, offset) except -1
+    cdef int decide(self, list links, offset, bint carries_removed_data, int64_t now_ns) except -1
     cdef bint commit(self, int64_t offset) except -1
     cdef int send(self, NativeTransport link) except -1
     cdef int release(self, NativeTransport link, bint kept) except -1
@@ -257,6 +257,7 @@ cdef class NativeTransport:
     cdef int resume_after_hold(self) except -1
     cdef int append_output(self, data) except -1
     cdef inline void label_output(self, size_t start, int reveals) noexcept
+    cdef inline bint take_removal_mark(self) except -1
     cdef inline bint may_reveal_data(self) noexcept
     cdef bint may_reveal_uncommitted(self, uncommitted) except -1
     cdef list copy_output(self, size_t start, size_t end)

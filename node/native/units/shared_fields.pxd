@@ -17,6 +17,8 @@ cdef class ContextFields:
 
 cdef class ClientFields:
     cdef public int64_t last_seen_ms, sent, write_offset
+    cdef public bint has_removed_data
+    cdef public object replay_error
 
 cdef class ExpiryFields:
     cdef public int64_t next_field_expiry_ms
@@ -32,7 +34,7 @@ cdef class ReplyTrackerFields:
 
 cdef class HeldRepliesFields:
     cdef public int64_t unsent_since_ns
-    cdef public bint is_synchronous
+    cdef public bint is_stream_behind, is_synchronous
 
 cdef class BacklogFields:
     cdef public bytearray ring
@@ -61,9 +63,8 @@ cdef class IncrementFileFields:
 
 cdef class DirectAppendFields:
     cdef public IncrementFileFields file
-    cdef public object replication_id
+    cdef public object replication_id, sync
     cdef public int64_t report_ms, until_ms
-    cdef public bint must_sync
 
 cdef class AofWriterFields:
     cdef public DirectAppendFields direct

@@ -67,6 +67,7 @@ class Connection(asyncio.Protocol):
         "_run",
         "_server",
         "_was_interrupted",
+        "carries_removed_data",
         "client",
         "transport",
     )
@@ -92,6 +93,8 @@ class Connection(asyncio.Protocol):
         self._held_replies = node.replication.held_replies
         self._held_output: list[bytes] | None = None
         """The output with which this connection waits in `_held_replies`. None if it does not wait."""
+        self.carries_removed_data = False
+        """Whether that output has the only copy of data that its requests have removed."""
         self._reveals_writes = False
         """Whether `_delayed_output` may depend on writes that are not safe yet."""
         self._delayed_output: list[bytes] | None = None
@@ -499,7 +502,7 @@ class Connection(asyncio.Protocol):
         return True
 
     def on_released(self, kept: bool) -> None:
-        """Resume serving this client after its requests or replies were held back. Implements `HeldConnection`.
+        """Resume serving this client after its requests or replies were held back. Implements `HeldOutput`.
 
         If `kept` is true, the held replies are sent. Otherwise they may reveal lost writes, and `replace_dropped_output`
         decides what the client gets instead.
@@ -651,6 +654,7 @@ class Connection(asyncio.Protocol):
         if delayed:
             held, client = self._held_replies, self.client
             offset = held.get_revealed_offset(self._node.replication.offset, client.write_offset) if reveals_writes else 0
+            self.carries_removed_data = client.has_removed_data and client.take_removal_mark()
             verdict = GuardVerdict.PROCEED if client.is_replica else held.decide(self, offset)
             if verdict is GuardVerdict.WAIT:
                 self._held_output, self._delayed_output = delayed, []

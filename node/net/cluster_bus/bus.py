@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import logging
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -28,6 +29,7 @@ from hashslot.gossip.hostnames import list_hostnames_to_resolve
 from hashslot.gossip.messages import LightPublish, Message, Ping
 from hashslot.gossip.outbox import message_type
 from hashslot.node.access.bus_keys import has_password
+from hashslot.node.aof.writer import STALLED_DISK
 from hashslot.node.assembly.node import Node
 from hashslot.node.base.files import Durability, write_atomically
 from hashslot.node.base.logs import NOTICE, log
@@ -45,7 +47,7 @@ from hashslot.node.net.transport.transports import TransportFactory, get_replica
 from hashslot.node.replication.connected_replica import ConnectedReplica
 from hashslot.node.replies.gate import LeaseGuard
 from hashslot.node.settings.process import ALL_PACKET_TYPES
-from hashslot.node.state.client import SlowPathFlags
+from hashslot.node.state.client import Client, SlowPathFlags
 
 if TYPE_CHECKING:
     from hashslot.node.native.core import NativeBus, StreamProbe
@@ -59,6 +61,8 @@ _POSTPONABLE = (events.Persist, events.SendMessage, events.Log)
 """The effects that change nothing in the node, and so can wait as if the disk or the network were slower."""
 _DEPENDING_ON_SAVE = (events.RoleChanged, events.SlotsLost, events.SlotsClosed, events.DataDropped, events.InquiryEnded)
 """The effects that change the node's data or role, and so wait while nodes.conf cannot be saved."""
+_AWAITING_SCRIPT = (*_DEPENDING_ON_SAVE, events.StateChanged, events.PauseWrites, events.ResumeWrites)
+"""The effects that wait while a script is suspended, because its writes have yet to enter the replication stream."""
 _LEVELS = {
     events.Level.DEBUG: logging.DEBUG,
     events.Level.VERBOSE: logging.INFO,
@@ -106,6 +110,9 @@ class ClusterBus:
         """Why nodes.conf cannot be saved. While this is set, the node abstains (`cluster/abstention.py`)."""
         self._unsaved_effects: list[events.Effect] = []
         """The effects that wait for the end of that."""
+        self._busy_script = node.script_runner.busy
+        self._busy_script.attach_cluster(self._on_script_ended)
+        self._effects_after_script: list[events.Effect] = []
         self.on_tick_needed: Callable[[], None] = lambda: None
         """Called after each step that leaves the state machine in need of the next tick."""
         self._applied_step = -1
@@ -264,7 +271,7 @@ class ClusterBus:
         node = self._node
         if not node.pause.is_only_for_failover or not self._cluster.myself.is_replica or self._postponed_effects:
             return False
-        if node.migrations.jobs or node.replication.held_replies.is_synchronous:
+        if node.migrations.jobs or self._busy_script.is_suspended or node.replication.held_replies.is_synchronous:
             return False
         changes = {type(effect) for effect in effects if not isinstance(effect, _POSTPONABLE)}
         return changes == {events.ResumeWrites, events.RoleChanged}
@@ -318,7 +325,9 @@ class ClusterBus:
             self._postponed_effects = []
         was_saved = self.save_error is None
         for effect in effects:
-            if self.save_error is None:
+            if self._busy_script.is_suspended and isinstance(effect, _AWAITING_SCRIPT):
+                self._effects_after_script.append(effect)
+            elif self.save_error is None:
                 self._handlers[type(effect)](effect)
             else:
                 self._apply_while_abstaining(effect)
@@ -326,6 +335,20 @@ class ClusterBus:
             self.check_lease()  # A step makes the state machine announce that it abstains, and stops the writes.
         elif updates_node:
             self._update_node()
+
+    def _on_script_ended(self, client: Client) -> None:
+        """Apply the effects that have waited for the suspended script of `client`.
+
+        If they take the script's data from an asynchronous primary, that client must not get its reply.
+        """
+        effects, self._effects_after_script = self._effects_after_script, []
+        loses_data = any(isinstance(effect, events.RoleChanged | events.SlotsLost) for effect in effects)
+        replication = self._node.replication
+        if loses_data and not (replication.is_replica or replication.held_replies.is_synchronous):
+            log.warning("Closing client %s without replying: its script's writes may be lost in a failover", client.address)
+            client.close()
+        self._applied_step = -1
+        self._apply_effects(effects)
 
     def _apply_while_abstaining(self, effect: events.Effect) -> None:
         """Apply `effect` as far as it does not depend on the changes that nodes.conf lacks."""
@@ -363,7 +386,8 @@ class ClusterBus:
         is_same, self._applied_confirmation = confirmation == self._applied_confirmation, confirmation
         if cluster.step_count != self._applied_step:
             self._applied_step = cluster.step_count
-            node.on_slots_changed()
+            if not self._busy_script.is_suspended:
+                node.on_slots_changed()
             self._synchronous.refresh()
             if not cluster.idle_until_ms:
                 self.on_tick_needed()
@@ -533,6 +557,8 @@ class ClusterBus:
 
     def _persist(self, effect: events.Persist) -> None:
         """Write nodes.conf atomically. Unless the effect is durable, a power loss may bring back an earlier version."""
+        if self._node.aof.writer.is_stalled:  # The fsync would block the event loop.
+            raise OSError(errno.ETIMEDOUT, STALLED_DISK)
         self._custody.update()
         text = format_nodes_conf(self._cluster.saved_state(), tls_cluster=self._node.config.tls_cluster)
         durability = Durability.NEW if effect.durable else Durability.OLD_OR_NEW
@@ -583,7 +609,7 @@ class ClusterBus:
         """
         replication = self._node.replication
         if replication.held_replies.is_synchronous:
-            replication.held_replies.drop_all()  # Their offsets may belong to a history that ends here.
+            replication.held_replies.give_up()  # Their offsets may belong to a history that ends here.
         if effect.primary is None:
             replication.stop_following()
         elif effect.address is not None and effect.address.ip:
@@ -621,6 +647,7 @@ class ClusterBus:
         """Delete all keys and functions, and end the imports of the shard that this replica has left."""
         node = self._node
         node.migrations.end_mirrored_imports("This node has left the target's shard")
+        node.replication.held_replies.drop_beyond(0)
         node.flush_databases(node.databases)
         node.replication.change_id()  # A partial resync with the former primary would not bring the keys back.
         node.propagator.propagate_within_shard(node.databases[0], [b"FLUSHALL"])  # Nor may the AOF, as it does in Redis.

@@ -29,8 +29,9 @@ class NodeHostState:
         return self._replication.data_end
 
     def is_holding_replies(self) -> bool:
-        """Return whether a reply is waiting until its data is safe."""
-        return bool(self._replication.held_replies)
+        """Return whether a reply is waiting until its data is safe, or writes are waiting for a commit."""
+        synchronous = self._replication.synchronous
+        return bool(self._replication.held_replies) or (synchronous is not None and synchronous.is_commit_late)
 
     def get_history(self) -> int:
         """Return the number of the history that the data belongs to, or 0 if it has none."""

@@ -84,12 +84,18 @@ def test_failure_of_a_woken_client_reaches_only_that_client(
     assert_stream_gives_the_same_data(stream)
 
 
-def test_failure_beyond_the_keys_of_the_request_is_logged(
-    stream: ClientConnection, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-) -> None:
-    fail_after_copy(monkeypatch, ValueError)
-    stream.served.connect().execute("SET source v", "COPY source target DB 1")
-    assert "After the failure of 'copy', the AOF and the replicas may differ" in caplog.text
+def test_failure_beyond_the_keys_of_the_request_gives_the_replica_a_new_copy(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = World()
+    primary, replica = pair(world)
+    follow(replica, 7000)
+    world.settle()
+    with monkeypatch.context() as patch, pytest.raises(ValueError):
+        fail_after_copy(patch, ValueError)
+        primary.run("COPY", "key:1", "target", "DB", 1)
+    primary.run("SET", "later", 1)
+    world.settle()
+    assert (1, b"target") in replica.content()
+    assert replica.content() == primary.content()
 
 
 def test_failure_beyond_the_keys_of_the_request_rewrites_the_aof(
@@ -107,21 +113,6 @@ def test_failure_beyond_the_keys_of_the_request_rewrites_the_aof(
     restarted = aof_nodes.start(tmp_path)
     restarted.run("SELECT", 1)
     assert restarted.run("GET", "target") == b"v"
-
-
-def test_failure_on_a_replica_is_counted_and_logged(
-    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-) -> None:
-    world = World()
-    monkeypatch.setattr(world, "on_error", Mock())
-    primary, replica = pair(world)
-    follow(replica, 7000)
-    world.settle()
-    primary.run("COPY", "key:1", "target", "DB", 1)
-    fail_after_copy(monkeypatch, ValueError)
-    world.settle()
-    assert replica.node.stats.unexpected_error_replies == 1
-    assert "This replica may now differ from its primary" in caplog.text
 
 
 def test_restore_with_an_overflowing_ttl_changes_nothing() -> None:

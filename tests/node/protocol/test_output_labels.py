@@ -26,7 +26,7 @@ def give_up(served):
     """Drop the held output, as a node does that cannot commit."""
     for _ in range(2):  # Output that follows held output waits in a second round.
         served.run_pending()
-        served.node.replication.held_replies.drop_all()
+        served.node.replication.held_replies.give_up()
     served.run_pending()
 
 

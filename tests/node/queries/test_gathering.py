@@ -261,7 +261,7 @@ def test_coordinators_part_waits_for_the_in_sync_set_and_is_repeated_if_it_may_b
     held.on_wait = lambda: next(runs)
     reply = start_query(cluster.nodes[ME])
     cluster.advance(100)
-    held.drop_all()
+    held.give_up()
     cluster.advance(100)
     assert not reply.ready and next(runs) == 2
     held.set_committed(0)

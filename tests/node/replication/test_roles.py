@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from unittest.mock import Mock
-
 import pytest
 
 from hashslot.node.protocol import resp
 from hashslot.node.protocol.errors import MASTER_DOWN, NO_REPLICAS, READ_ONLY, CommandError
 from hashslot.node.replication import full_sync
+from hashslot.node.replication.info_fields import build_info_fields
 from hashslot.node.replication.sync_session import HandshakeInfo, SyncSession
 from tests.support.fakes.machines import ME, D
 from tests.support.harness import Harness
@@ -309,7 +308,7 @@ def test_role_and_info() -> None:
     offset = primary.node.replication.offset
     assert primary.run("ROLE") == [b"master", offset, [[b"127.0.0.1", b"7001", b"%d" % offset]]]
     assert replica.run("ROLE") == [b"slave", b"127.0.0.1", 7000, b"connected", offset]
-    assert list(replica.node.replication.info()) == [
+    assert list(build_info_fields(replica.node.replication, replica.node.core)) == [
         "role", "master_host", "master_port", "master_link_status", "master_last_io_seconds_ago",
         "master_sync_in_progress", "slave_read_repl_offset", "slave_repl_offset", "slave_priority", "slave_read_only",
         "replica_announced", "connected_slaves", "replicas_waiting_psync", "master_failover_state", "master_replid",
@@ -343,30 +342,6 @@ def test_replconf_error_replies() -> None:
     assert primary.run("REPLCONF") == resp.OK
     assert primary.run("REPLCONF", "capa", "eof", "capa", "wings") == resp.OK
     assert primary.run("REPLCONF", "ack", 5) is resp.NO_REPLY
-
-
-def test_a_fault_while_applying_does_not_shift_the_offset(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = World()
-    primary, replica = pair(world)
-    follow(replica, 7000)
-    world.settle()
-    execute = replica.node.executor.execute
-
-    def faulty(client: object, args: list[bytes]) -> object:
-        if args[0] == b"SET" and args[1] == b"bad":
-            raise ZeroDivisionError
-        return execute(client, args)  # type: ignore[arg-type]
-
-    monkeypatch.setattr(replica.node.executor, "execute", faulty)
-    world.on_error = logged = Mock()
-    primary.run("SET", "bad", 1)
-    primary.run("SET", "good", 1)
-    world.settle()
-    assert [type(call.args[0]) for call in logged.call_args_list] == [ZeroDivisionError]
-    assert (0, b"bad") not in replica.content()
-    assert (0, b"good") in replica.content()
-    assert len(world.network.links) == 1
-    assert primary.node.stats.sync_full == 1
 
 
 def test_following_the_same_primary_again_changes_nothing() -> None:

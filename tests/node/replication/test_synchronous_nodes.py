@@ -2,61 +2,12 @@
 
 from __future__ import annotations
 
-import errno
-
 import pytest
 
 from hashslot.cluster.synchronous import in_sync_set
-from hashslot.gossip.sync_status import SyncStage
-from hashslot.node.aof.writer import IncrementFile
-from hashslot.node.net.cluster_bus import bus
 from tests.support.fakes.machines import ME, B, C, D
 from tests.support.simulated.shards import E, Shards
-
-KEY, OTHER_KEY = "b", "f"
-"""Two keys in different slots of ME."""
-TIMEOUT_MS = 15_000
-
-
-class SyncShards(Shards):
-    """A synchronous cluster whose disks can be full."""
-
-    def __init__(self, monkeypatch) -> None:
-        self.full_directories: set[str] = set()
-        write_atomically, write = bus.write_atomically, IncrementFile.write
-
-        def save(path, *args, **options):
-            if str(path.parent) in self.full_directories:
-                raise OSError(errno.ENOSPC, "No space left on device")
-            write_atomically(path, *args, **options)
-
-        def append(file, data, *rest):
-            if str(file.path.parent.parent) in self.full_directories:
-                return 0, OSError(errno.ENOSPC, "No space left on device")
-            return write(file, data, *rest)
-
-        monkeypatch.setattr(bus, "write_atomically", save)
-        monkeypatch.setattr(IncrementFile, "write", append)
-        super().__init__(sync_eligible="yes", appendonly="yes", appendfsync="always", cluster_node_timeout=str(TIMEOUT_MS))
-        self.until(lambda: self.has_member(ME), 30_000)
-        assert self.pipeline(ME, f"SET {KEY} 1", f"SET {OTHER_KEY} 1") == [b"OK", b"OK"]
-        self.advance(2 * TIMEOUT_MS)
-
-    def has_member(self, node_id) -> bool:
-        return in_sync_set.is_settled(self.nodes[node_id].node.cluster)
-
-    def serves(self, node_id) -> bool:
-        cluster = self.nodes[node_id].node.cluster
-        return cluster.ok and cluster.sync.stage is SyncStage.ACTIVE
-
-    def fill_disks(self, *node_ids) -> None:
-        self.full_directories = {self.nodes[node_id].settings["dir"] for node_id in node_ids}
-
-    def time_request(self, node_id, request: str):
-        """Return the reply to `request`, and the simulated milliseconds that it has taken."""
-        began_ms = self.now_ms
-        (reply,) = self.pipeline(node_id, request)
-        return reply, self.now_ms - began_ms
+from tests.support.simulated.sync_shards import KEY, OTHER_KEY, TIMEOUT_MS, SyncShards
 
 
 @pytest.fixture
@@ -221,14 +172,14 @@ def test_voter_that_cannot_save_serves_reads_and_promises_nothing(shards):
     assert shards.pipeline(B, "SET c 1") == [b"OK"]
     shards.fill_disks(B, C)
     shards.kill(D)
-    client = shards.send(ME, f"INCR {KEY}")
+    client = shards.send(ME, f"GETSET {KEY} 2")  # Its reply waits for as long as it takes.
     shards.advance(TIMEOUT_MS + 5000)
     assert not client.replies
     read, write, command = shards.pipeline(B, "GET c", "SET c 2", "CLUSTER BUMPEPOCH")
     assert read == b"1" and write.startswith("-MISCONF") and "No space left on device" in command
     shards.fill_disks(B)
     shards.until(lambda: bool(client.replies), 1000)
-    assert client.replies == [2]
+    assert client.replies == [b"1"]
 
 
 def test_voter_that_cannot_save_elects_no_replica(shards):

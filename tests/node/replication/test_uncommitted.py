@@ -264,7 +264,7 @@ def test_dropped_pipeline_gets_an_error_for_each_read(served):
     write(served, "SET b new")
     client = served.connect()
     assert client.execute("GET a", "GET b") == b""
-    served.node.replication.held_replies.drop_all()
+    served.node.replication.held_replies.give_up()
     served.run_pending()
     assert client.take() == UNCONFIRMED_READ * 2
 

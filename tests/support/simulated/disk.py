@@ -10,7 +10,7 @@ from collections.abc import Callable
 from pathlib import Path
 from random import Random
 
-from hashslot.node.aof import writer
+from hashslot.node.aof import brief_fsync, writer
 from hashslot.node.net.cluster_bus import bus
 from hashslot.node.persistence import storage
 from hashslot.node.persistence.snapshot_file import SnapshotFile
@@ -27,6 +27,10 @@ class SimulatedDisk:
     def __init__(self, directory: Path, random: Random) -> None:
         self.boot_id = f"{random.getrandbits(64):x}"
         self.extra_delay_s = 0.0
+        self.is_stalled = False
+        """Whether no fsync and no job ends."""
+        self.on_blocked: Callable[[int], None] = lambda descriptor: None
+        """Called if the event loop itself fsyncs during a stall."""
         self.unwritable: tuple[str, ...] = ()
         """The files for which the disk has no room: "nodes.conf", "aof" or both."""
         self._directory, self._random = directory, random
@@ -37,6 +41,8 @@ class SimulatedDisk:
         self._model.close()
 
     def fsync(self, descriptor: int) -> None:
+        if self.is_stalled:
+            self.on_blocked(descriptor)
         self._model.fsync(descriptor)
 
     def sync_all(self) -> None:
@@ -49,6 +55,9 @@ class SimulatedDisk:
         loop, duration_s = asyncio.get_running_loop(), self._random.choice(_JOB_DURATIONS_S) + self.extra_delay_s
 
         def run() -> None:
+            if self.is_stalled and work in self._jobs:
+                loop.call_later(0.05, run)
+                return
             if work in self._jobs:
                 self._jobs.remove(work)
                 work()
@@ -90,6 +99,17 @@ def redirect_disk_access(get_disk: Callable[[], SimulatedDisk]) -> None:
             while not self._is_set:
                 get_disk().run_oldest_job()
 
+    class BriefFsync(brief_fsync.BriefFsync):
+        def sync(self, descriptor: int) -> None:
+            self._descriptor, self.is_running = descriptor, True
+            if get_disk().is_stalled:
+                raise brief_fsync.FsyncUnfinished
+            self.finish()
+
+        def finish(self) -> None:
+            self.is_running = False
+            get_disk().fsync(self._descriptor)
+
     def commit_snapshot(file: SnapshotFile) -> None:
         if not file._aborted:
             file.commit()
@@ -99,6 +119,7 @@ def redirect_disk_access(get_disk: Callable[[], SimulatedDisk]) -> None:
     os.fsync = os.fdatasync = lambda descriptor: get_disk().fsync(descriptor)
     replace_everywhere(storage.__name__, "get_written_aof_storage", lambda: f"aof-{get_disk().boot_id}")
     writer.Event = JobEvent
+    writer.BriefFsync = BriefFsync
     SnapshotFile.write_in_background = SnapshotFile.write
     SnapshotFile.commit_in_background = lambda file: get_disk().submit(lambda: commit_snapshot(file))
 

@@ -15,6 +15,7 @@ from unittest.mock import patch
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.ids import BUS_PORT_OFFSET
+from hashslot.node.assembly.node import Node
 from hashslot.node.keyspace.database import Database
 from hashslot.node.migration.jobs import SlotMigrations
 from hashslot.node.net.cluster_bus import bus
@@ -50,6 +51,8 @@ class SimulatedPlatform(logging.Handler):
         """Each is called with a host's name and a line, at the moment at which its node logs that."""
         self.load_delays_s: dict[Host, float] = {}
         """How much longer a host takes to load its files when it starts."""
+        self.failing: list[str] = []
+        """The names of the hosts that may log errors and exit with one at present."""
         self._seed = seed
         self._ips = (f"127.0.1.{number}" for number in itertools.count(1))
         self._starts = itertools.count()
@@ -72,7 +75,7 @@ class SimulatedPlatform(logging.Handler):
         self._log.append(line := f"{self._scheduler.now_ns / 1e9 - START_MS / 1000:8.3f} {name} {self.format(record)}")
         for listener in self.log_listeners:
             listener(name, line)
-        if record.levelno >= logging.ERROR and (record.exc_info or NO_SPACE not in line):
+        if record.levelno >= logging.ERROR and (record.exc_info or NO_SPACE not in line) and name not in self.failing:
             self.actors.report(Finding("internal error", line))
 
     def _on_loop_error(self, context: dict[str, Any]) -> None:
@@ -116,7 +119,7 @@ class SimulatedPlatform(logging.Handler):
             await server.start()
             listening.set_result(None)
             await server.run()
-            if server.exit_status:
+            if server.exit_status and host.name not in self.failing:
                 self.actors.report(Finding("node failed", f"{host.name} exited with status {server.exit_status}"))
             loop.close()
 
@@ -159,6 +162,19 @@ class SimulatedPlatform(logging.Handler):
         """Return the elements of a list in the memory of the host's latest process."""
         keys = self._nodes[host][1].node.databases[0].slots[key_slot(key)]
         return list(keys[key]) if keys and key in keys else []
+
+    def get_node(self, host: Host) -> Node:
+        """Return the node of the host's latest process."""
+        return self._nodes[host][1].node
+
+    @property
+    def running_name(self) -> str:
+        """The name of the host whose code is running."""
+        return self._scheduler.current.name
+
+    def lengthen_work(self, seconds: float) -> None:
+        """Make the running code seem to have taken `seconds` longer."""
+        self._scheduler.work_ns += int(seconds * 1e9)
 
     def get_database(self, host: Host) -> Database:
         """Return database 0 of the host's latest process."""

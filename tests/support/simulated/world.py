@@ -29,6 +29,7 @@ from hashslot.node.persistence.payload import dump
 from hashslot.node.persistence.snapshot_file import SnapshotFile
 from hashslot.node.protocol import resp
 from hashslot.node.protocol.deferred import Deferred
+from hashslot.node.replication.info_fields import build_info_fields
 from hashslot.node.settings.config import Config
 from hashslot.node.state.client import Client
 from hashslot.node.types.hash import Hash
@@ -173,7 +174,7 @@ class WorldNode(Harness):
 
     def info(self, field: str) -> str | int:
         """Return one field of INFO replication."""
-        return self.node.replication.info()[field]
+        return build_info_fields(self.node.replication, self.node.core)[field]
 
 
 class World:

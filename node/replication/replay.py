@@ -1,0 +1,40 @@
+"""Run the commands of a primary or of an AOF, and notice each one that fails. No I/O.
+
+Only writes that have succeeded are propagated, so a failure means that this node's data differs from the sender's. The
+exception is the call of a script, which Redis before 7.0 propagates even if the script has ended with an error.
+"""
+
+from hashslot.node.base.logs import log
+from hashslot.node.protocol.errors import CommandError, MissingDatabaseError
+from hashslot.node.protocol.registry import Args
+from hashslot.node.replication.hooks import ReplicationHooks
+from hashslot.node.replication.recorder import is_script_call
+from hashslot.node.state.client import Client
+
+
+def replay_command(hooks: ReplicationHooks, client: Client, args: Args) -> None:
+    """Execute `args` as `client`, which replays another server's writes. A failure is left in `client.replay_error`.
+
+    Raises: MissingDatabaseError if the command names a database that this node lacks.
+    """
+    try:
+        hooks.execute(client, args)
+    except MissingDatabaseError:
+        raise
+    except (CommandError, MemoryError) as error:
+        record_failure(client, args, error)
+    except Exception as error:
+        log.exception("Internal error while replaying %r", args[0][:64])
+        record_failure(client, args, error)
+
+
+def record_failure(client: Client, args: Args, error: Exception) -> None:
+    """Record that the replayed command `args` has raised `error`, unless an earlier failure has yet to be handled."""
+    if isinstance(error, CommandError):
+        if is_script_call(args) and error.code != "NOSCRIPT":
+            return
+        reason = error.text
+    else:
+        reason = "out of memory" if isinstance(error, MemoryError) else "internal error"
+    name = args[0][:64].decode("utf-8", "backslashreplace")
+    client.replay_error = client.replay_error or f"the command {name!r} has failed: {reason}"

@@ -1,0 +1,171 @@
+"""A synchronous primary that cannot commit starts no write, answers in time, and loses no job. On simulated time."""
+
+from __future__ import annotations
+
+import pytest
+
+from hashslot.node.assembly.node import COMMANDS
+from tests.support.fakes.machines import ME, B, C, D
+from tests.support.harness import Harness
+from tests.support.simulated.shards import E
+from tests.support.simulated.sync_shards import KEY, TIMEOUT_MS, SyncShards
+
+REDIS_PY_TIMEOUT_MS = 5000
+QUEUE = "{b}queue"
+REMOVALS = (
+    "LPOP l", "RPOP l 2", "BLPOP l 0", "BRPOP l 0", "LMPOP 1 l LEFT", "BLMPOP 0 1 l LEFT",
+    "SPOP s", "SPOP s 9", "ZPOPMIN z", "ZPOPMAX z 2", "BZPOPMIN z 0", "BZPOPMAX z 0",
+    "ZMPOP 1 z MIN", "BZMPOP 0 1 z MIN", "GETDEL k", "GETSET k 2", "SET k 2 GET",
+    "HGETDEL h FIELDS 1 f", "JSON.ARRPOP j",
+)  # fmt: skip
+KEEPING_THE_DATA = {
+    "rename", "renamenx", "migrate", "lmove", "blmove", "lmovem", "blmovem", "rpoplpush", "brpoplpush", "smove",
+}  # fmt: skip
+
+
+@pytest.fixture
+def shards(monkeypatch):
+    return SyncShards(monkeypatch)
+
+
+def pause(shards, *node_ids):
+    for node_id in node_ids:
+        shards.nodes[node_id].loop.suspend()
+
+
+def resume(shards, *node_ids):
+    for node_id in node_ids:
+        shards.nodes[node_id].loop.resume()
+
+
+def stall_disk(shards, node_id):
+    """Keep the disk jobs of a node from ending. Return a function that ends the stall."""
+    io, jobs = shards.nodes[node_id].io, []
+    run_in_thread, io.run_in_thread = io.run_in_thread, lambda *job: jobs.append(job)
+
+    def end():
+        io.run_in_thread = run_in_thread
+        for job in jobs:
+            run_in_thread(*job)
+
+    return end
+
+
+def test_writes_wait_and_then_fail_without_running_while_a_commit_is_late(shards):
+    """Safety rule: A primary that cannot commit starts no new write, and answers within 5 s
+    (`node/replication/late_commits.py`). Otherwise redis-py repeats a write, and all attempts take effect.
+    """
+    pause(shards, B, C, D, E)
+    first = shards.send(ME, f"INCR {KEY}")
+    shards.advance(1500)
+    second = shards.send(ME, f"INCR {KEY}")
+    shards.advance(REDIS_PY_TIMEOUT_MS - 2000)
+    assert first.replies[0].startswith("-UNCOMMITTED") and second.replies[0].startswith("-NOREPLICAS")
+    assert shards.time_request(ME, f"INCR {KEY}")[0].startswith("-NOREPLICAS")
+    resume(shards, B, C, D, E)
+    shards.advance(300)
+    assert shards.pipeline(ME, f"INCR {KEY}") == [3]
+
+
+def test_writes_that_have_waited_run_once_the_commit_has_come(shards):
+    pause(shards, B, C, D, E)
+    first = shards.send(ME, f"INCR {KEY}")
+    shards.advance(1500)
+    second = shards.send(ME, f"INCR {KEY}")
+    shards.advance(1500)
+    resume(shards, B, C, D, E)
+    shards.advance(300)
+    assert (first.replies, second.replies) == ([2], [3])
+
+
+def test_wait_before_a_write_counts_towards_the_time_for_its_answer(shards):
+    pause(shards, B, C, E)
+    end_stall = stall_disk(shards, ME)
+    shards.send(ME, f"INCR {KEY}")
+    shards.advance(1300)
+    client = shards.send(ME, f"INCR {KEY}")
+    shards.advance(2400)
+    pause(shards, D)
+    end_stall()
+    shards.advance(REDIS_PY_TIMEOUT_MS - 2500)
+    assert client.replies[0].startswith("-UNCOMMITTED")
+
+
+def test_pause_of_the_primary_itself_fails_no_write(shards):
+    client = shards.send(ME, f"INCR {KEY}")
+    shards.until(lambda: bool(shards.nodes[ME].node.replication.held_replies), 100)
+    pause(shards, ME)
+    shards.advance(8000)
+    resume(shards, ME)
+    shards.advance(300)
+    assert client.replies == [2]
+
+
+def test_primary_whose_fsync_stalls_is_replaced_and_its_worker_gets_the_job(shards):
+    """Liveness rule: An fsync that has not ended after 4 s counts as a disk that cannot be written (`node/aof/writer.py`).
+    Otherwise the shard stops for as long as the disk does.
+    """
+    assert shards.pipeline(ME, f"RPUSH {QUEUE} job") == [1]
+    end_stall = stall_disk(shards, ME)
+    counter, worker = shards.send(ME, f"INCR {KEY}"), shards.send(ME, f"BRPOP {QUEUE} 0")
+    shards.advance(REDIS_PY_TIMEOUT_MS - 100)
+    assert counter.replies[0].startswith("-UNCOMMITTED")
+    shards.until(lambda: shards.serves(D), 3000)
+    assert shards.pipeline(D, f"INCR {KEY}", f"LLEN {QUEUE}") == [3, 0]
+    assert not worker.replies
+    end_stall()
+    shards.until(lambda: bool(worker.replies), TIMEOUT_MS)
+    assert worker.replies == [[QUEUE.encode(), b"job"]]
+
+
+def test_pop_outlasts_a_lost_lease(shards):
+    """Safety rule: A reply with the only copy of removed data is kept while it can still become true
+    (`node/replies/held_replies.py`). Otherwise an acknowledged job is neither delivered nor queued.
+    """
+    assert shards.pipeline(ME, f"RPUSH {QUEUE} job") == [1]
+    pause(shards, B, C, D, E)
+    worker = shards.send(ME, f"RPOP {QUEUE}")
+    shards.advance(3 * TIMEOUT_MS)
+    assert not worker.replies
+    resume(shards, B, C, D, E)
+    shards.until(lambda: bool(worker.replies), TIMEOUT_MS)
+    assert worker.replies == [b"job"]
+
+
+def test_earlier_pop_does_not_keep_a_later_reply(shards):
+    worker = shards.send(ME, f"RPUSH {QUEUE} job", f"RPOP {QUEUE}")
+    shards.advance(100)
+    pause(shards, B, C, D, E)
+    worker.send(f"INCR {KEY}")
+    shards.advance(REDIS_PY_TIMEOUT_MS)
+    assert worker.replies[2].startswith("-UNCOMMITTED")
+
+
+def test_pop_that_the_successor_lacks_fails_and_its_job_stays_queued(shards):
+    assert shards.pipeline(ME, f"RPUSH {QUEUE} job") == [1]
+    primary = shards.nodes[ME]
+    primary.node.replication.primary_side.deliver = lambda data: None
+    worker = shards.send(ME, f"RPOP {QUEUE}")
+    shards.advance(50)
+    pause(shards, ME)
+    shards.until(lambda: shards.serves(D), 3 * TIMEOUT_MS)
+    assert shards.pipeline(D, f"SET {KEY} {'x' * 200}") == [b"OK"]
+    resume(shards, ME)
+    shards.until(lambda: bool(worker.replies), TIMEOUT_MS)
+    assert worker.replies[0].startswith("-UNCOMMITTED")
+    assert shards.pipeline(D, f"RPOP {QUEUE}") == [b"job"]
+
+
+@pytest.mark.parametrize("request_text", REMOVALS)
+def test_reply_with_removed_data_is_marked(request_text):
+    redis = Harness()
+    for write in ("RPUSH l a b", "SADD s a", "ZADD z 1 a", "SET k 1", "HSET h f v", "JSON.SET j $ [1]"):
+        redis.run(*write.split())
+    assert not redis.client.has_removed_data
+    redis.run(*request_text.split())
+    assert redis.client.has_removed_data
+
+
+def test_every_command_that_reads_and_deletes_is_known_to_hand_out_data_or_not():
+    names = {each.name for each in COMMANDS if any({"access", "delete"} <= set(spec.flags.split()) for spec in each.keys)}
+    assert names - KEEPING_THE_DATA <= {request.split()[0].lower() for request in REMOVALS}
