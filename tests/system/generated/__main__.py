@@ -15,6 +15,7 @@ from msgspec import DecodeError
 from msgspec.structs import replace
 
 from hashslot.node.native.choice import NATIVE
+from tests.system.generated.inner_plan import generate_inner_plan
 from tests.system.generated.operator_plan import generate_operator_plan
 from tests.system.generated.plan import Plan, generate_fixture_plan, generate_overlapping_plan, generate_plan
 from tests.system.generated.runner import Runner, reduce_plan, report_failure
@@ -28,6 +29,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--seeds", type=int, help="how many seeds to play")
     parser.add_argument("--minutes", type=float, default=5, help="how long to go on without --seeds")
     parser.add_argument("--overlapping", action="store_true", help="play plans whose faults overlap and include power loss")
+    parser.add_argument("--inner", action="store_true", help="like --overlapping, with faults inside commands and scripts")
     parser.add_argument("--operator", action="store_true", help="play plans in which an operator acts between the faults")
     parser.add_argument("--fixture", action="store_true", help="play plans that call the methods of hashslot.Cluster")
     parser.add_argument("--without", default="", choices=REMOVALS, help="take out a safeguard, so that seeds should fail")
@@ -37,6 +39,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--log", action="store_true", help="also print what the nodes of a failing plan have logged")
     parser.add_argument("--plan", type=Path, metavar="FILE", help="play this stored plan instead of seeds")
     options = parser.parse_args()
+    options.overlapping |= options.inner
     options.processes |= bool(options.upgrade_from)
     if options.processes and (options.overlapping or options.without):
         parser.error("--overlapping and --without need simulated nodes. Leave out --processes and --upgrade-from.")
@@ -65,6 +68,8 @@ def generate_plans(options: argparse.Namespace) -> Iterator[Plan]:
             yield generate_fixture_plan(seed, native=NATIVE)
         elif options.operator:
             yield generate_operator_plan(seed, native=NATIVE)
+        elif options.inner:
+            yield generate_inner_plan(seed, native=NATIVE)
         elif options.overlapping:
             yield generate_overlapping_plan(seed, native=NATIVE)
         else:

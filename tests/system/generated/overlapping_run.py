@@ -45,6 +45,7 @@ class OverlappingRun:
         self._client = RecordedClient(world, self._history, self._record, Random(plan.seed))
         self._checker = ProgressChecker(world, world.platform, self._faults, self._history, self._record)
         self._restarts = RestartSequences(world, self._client, self._faults.kill, self._faults.start)
+        self._step_kinds = [self._operations, self._shard_changes, self._faults, self._round_clients]
         self._steps: list[greenlet] = []
         self._previous = ""
 
@@ -130,8 +131,7 @@ class OverlappingRun:
             with self._faults.record_outage():
                 world.counts[step.name] += self._restarts.take(step.name, random)
         else:
-            kinds = self._operations, self._shard_changes, self._faults, self._round_clients
-            kind = next(each for each in kinds if hasattr(each, step.name))
+            kind = next(each for each in self._step_kinds if hasattr(each, step.name))
             act, is_operation = getattr(kind, step.name), kind in (self._operations, self._shard_changes)
             self._steps.append(actor := world.actors.spawn(lambda: world.counts.update({step.name: int(act(random))})))
             gaps_s = (0.01, 0.05, 0.3, 1) if is_operation else (0.02, 0.5, 2)

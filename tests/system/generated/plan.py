@@ -80,11 +80,15 @@ class Plan(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """Whether the operations are methods of a `hashslot.Cluster` (`fixture_run.py`)."""
     has_operator: bool = False
     """Whether an operator acts between the faults, and follows the advice of `check` (`operator_run.py`)."""
+    has_inner_faults: bool = False
+    """Whether faults also strike inside commands and scripts (`inner_run.py`)."""
 
     @property
     def kind(self) -> str:
         if self.is_on_fixture:
             return "fixture"
+        if self.has_inner_faults:
+            return "inner"
         if self.has_operator:
             return "operator"
         return "overlapping" if self.is_overlapping else "sequential"

@@ -33,8 +33,7 @@ class RecordedClient:
             return Outcome.UNKNOWN, None
         try:
             if host not in self._connections or self._connections[host].is_closed:
-                timeout_s = self._random.choice((0.3, REPLY_TIMEOUT_S))
-                self._connections[host] = self._world.connect(host, timeout_s=timeout_s)
+                self._connections[host] = self._world.connect(host, timeout_s=self._choose_timeout_s())
             reply = self._connections[host].call_many(requests)[-1]
         except ConnectionLost:
             return Outcome.UNKNOWN, None
@@ -50,7 +49,7 @@ class RecordedClient:
         """
         world, history, began_s = self._world, self._history, self._world.now_s
         value = next(history.numbers) if action is Action.APPEND else NIL
-        request = (action.value, key, value) if value else (action.value, key, 0, -1)
+        request = self._build_append(key, value) if value else (action.value, key, 0, -1)
         owner = host = host or self._owners.pop(key, None) or self._random.choice(world.list_members() or world.hosts)
         outcome, reply = self._send(host, request)
         for code in ("MOVED", "ASK"):
@@ -66,6 +65,12 @@ class RecordedClient:
             if waits_for_copies and self._wait_for_all_copies(host):
                 history.values_on_all_nodes.add(value)
         return outcome is Outcome.OK
+
+    def _build_append(self, key: str, value: int) -> Request:
+        return Action.APPEND.value, key, value
+
+    def _choose_timeout_s(self) -> float:
+        return self._random.choice((0.3, REPLY_TIMEOUT_S))
 
     def _wait_for_all_copies(self, host: Host) -> bool:
         """Return whether `host` and all its replicas have this client's last write, and have fsynced any AOF."""

@@ -8,6 +8,7 @@ from random import Random
 
 from tests.support.certificates import CertificateSet
 from tests.support.simulated.platform import SimulatedPlatform
+from tests.system.generated.inner_run import InnerRun
 from tests.system.generated.operator_run import OperatorRun
 from tests.system.generated.overlapping_run import OverlappingRun
 from tests.system.generated.plan import Plan, Result
@@ -17,7 +18,7 @@ from tests.system.generated.sequential_run import SequentialRun
 from tests.system.generated.thresholds import shrink_thresholds
 from tests.system.generated.world import World
 
-_RUNS = {"sequential": SequentialRun, "overlapping": OverlappingRun, "operator": OperatorRun}
+_RUNS = {"sequential": SequentialRun, "overlapping": OverlappingRun, "operator": OperatorRun, "inner": InnerRun}
 
 
 def play(plan: Plan, directory: Path, certificates: CertificateSet) -> Result:

@@ -10,6 +10,7 @@ from hashslot.node.native.choice import NATIVE
 from hashslot.node.protocol.registry import Flag
 from tests.support.harness import Harness
 from tests.system.generated.clients import BLOCKING_COMMANDS
+from tests.system.generated.inner_plan import INNER_FAULTS, generate_inner_plan
 from tests.system.generated.operator_plan import CHANGES, LOSSES, OUTAGES, ROUNDS, STARTS, generate_operator_plan
 from tests.system.generated.plan import (
     FAULTS,
@@ -36,6 +37,7 @@ from tests.system.generated.searches import CATALOG_CHANGES
 SEEDS = (1, 2, 3, 4, 5, 7, 9, 13, 18, 29, 44, 45, 73, 112, 127)
 PROCESS_SEEDS = (7,)
 OVERLAPPING_SEEDS = (0, 4, 5, 126, 161)
+INNER_SEEDS = (0, 1, 2)
 OPERATOR_SEEDS = (0, 1, 3, 6, 7, 27, 32, 70)
 FIXTURE_SEEDS = (32342, 436)  # A multiple of four runs with a target.
 
@@ -72,6 +74,23 @@ def test_operations_are_invisible_to_the_clients_of_real_processes(runner: Runne
 @pytest.mark.parametrize("seed", OVERLAPPING_SEEDS)
 def test_overlapping_faults_lose_only_what_the_manual_allows(runner: Runner, seed: int) -> None:
     require_success(runner, generate_overlapping_plan(seed, native=NATIVE))
+
+
+@pytest.mark.parametrize("seed", INNER_SEEDS)
+def test_faults_inside_commands_and_scripts_lose_nothing(runner: Runner, seed: int) -> None:
+    assert require_success(runner, generate_inner_plan(seed, native=NATIVE)).counts["comparisons of copies"]
+
+
+@pytest.mark.parametrize("native", sorted({False, NATIVE}))
+@pytest.mark.parametrize("fault", INNER_FAULTS)
+def test_script_and_write_are_one_step_under_each_inner_fault(runner: Runner, fault: str, native: bool) -> None:
+    """Safety rule: While a script is suspended, its node changes neither its role nor its slots, and sends none of the
+    script's messages (`node/scripts/busy.py`). Otherwise a former primary acknowledges offsets whose data it lacks.
+    """
+    plan = generate_inner_plan(0)
+    features = replace(plan.features, native=native, shards=3, replicas=1, node_timeout_ms=1000, small_thresholds=True)
+    steps = tuple(Step(name, seed) for seed in range(4) for name in (fault, "wait_for_recovery"))
+    assert require_success(runner, replace(plan, features=features, operations=steps)).counts[fault]
 
 
 @pytest.mark.parametrize("seed", OPERATOR_SEEDS)
