@@ -2,8 +2,10 @@
 
 import contextlib
 import signal
+import time
 from concurrent.futures import ThreadPoolExecutor
 
+import psutil
 import pytest
 import redis
 
@@ -284,3 +286,18 @@ def test_info_shows_the_in_sync_set(nodes):
     assert after["sync_epoch"] > before["sync_epoch"]
     assert fetch_members(nodes, PRIMARY) == []
     assert "this shard has one copy" in nodes.read_log(PRIMARY)
+
+
+def test_pause_of_the_process_does_not_end_a_script_without_loops_halfway(nodes, connect):
+    script = "redis.call('decrby', KEYS[1], 30) " + "cjson.decode(redis.call('get', KEYS[3])) " * 6
+    script += "return redis.call('incrby', KEYS[2], 30)"
+    keys, writer = ["{a}from", "{a}to", "{a}json"], connect()
+    nodes.execute(PRIMARY, "SET", keys[2], str(list(range(1_000_000))))
+    process = psutil.Process(nodes.info(PRIMARY, "server")["process_id"])
+    cpu_s = process.cpu_times().user
+    writer.send_command("EVAL", script, 3, *keys)
+    until(lambda: process.cpu_times().user > cpu_s + 0.1, "in the script", interval_s=0.002)
+    nodes.signal(PRIMARY, signal.SIGSTOP)
+    time.sleep(5.2)  # Longer than such a script may compute.
+    nodes.signal(PRIMARY, signal.SIGCONT)
+    assert writer.read_response() == 30
