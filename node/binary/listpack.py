@@ -37,6 +37,14 @@ def _encode_backlen(size: int) -> bytes:
     return bytes((*head, size >> 14 & 127 | 128, size >> 7 & 127 | 128, size & 127 | 128))
 
 
+_SHORT_BACKLENS = {16383: b"\x7f\xff", 2097151: b"\x7f\xff\xff", 268435455: b"\x7f\xff\xff\xff"}
+"""The backlens that Redis 8.8 and Valkey 9.1 write for these sizes: those of `_encode_backlen` without their first byte, 0.
+
+Only `decode_in_python` reads them. The native engine leaves such a listpack to Python.
+"""
+SHORT_BACKLEN_LENGTHS = frozenset(size - 5 for size in _SHORT_BACKLENS)
+"""The lengths of the strings whose entries have these sizes."""
+
 _STRING_HEADS = [bytes((0x80 | n,)) for n in range(64)]
 _BACKLENS = [_encode_backlen(n) for n in range(70)]
 _SMALL_INTS = [bytes((v, 1)) for v in range(128)]
@@ -119,7 +127,7 @@ def _decode_wide_int(data: bytes, pos: int, size: int) -> bytes:
 def decode(data: bytes) -> list[bytes]:
     """Return the items of the listpack `data`, with integers as their decimal digits.
 
-    The native engine decodes it if possible. An empty or invalid listpack is left to `decode_in_python`.
+    The native engine decodes it if possible. An empty, unusual or invalid listpack is left to `decode_in_python`.
     """
     return (_decode_native is not None and _decode_native(data)) or decode_in_python(data)
 
@@ -160,7 +168,8 @@ def decode_in_python(data: bytes) -> list[bytes]:
                 raise RdbError("listpack: an entry's backlen does not match its length")
             pos = stop + 1
         else:
-            tail = _encode_backlen(size)
+            is_short = size in _SHORT_BACKLENS and data[stop] != 0
+            tail = _SHORT_BACKLENS[size] if is_short else _encode_backlen(size)
             pos = stop + len(tail)
             if pos > last or data[stop:pos] != tail:
                 raise RdbError("listpack: an entry's backlen does not match its length")

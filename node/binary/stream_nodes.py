@@ -13,7 +13,7 @@ from __future__ import annotations
 from array import array
 
 from hashslot.node.binary.errors import RdbError
-from hashslot.node.binary.listpack import backlen_size, decode, encode_int_entry
+from hashslot.node.binary.listpack import SHORT_BACKLEN_LENGTHS, backlen_size, decode, encode, encode_int_entry
 from hashslot.node.native.boundary import shared_constant
 
 MS_SHIFT = 64
@@ -133,7 +133,9 @@ def decode_node(data: bytes) -> tuple[bytes, bytes, bytes, int]:
 
     Raises: RdbError if the listpack is truncated, or its counters or entries are invalid.
     """
-    decode(data)
+    elements = decode(data)
+    if not SHORT_BACKLEN_LENGTHS.isdisjoint(map(len, elements)):
+        data = encode(elements)  # A node's bytes are read and saved as they are, so they must have the long backlens.
     count, pos = read_int(data, 6)
     deleted, head_start = read_int(data, pos)
     field_count, pos = read_int(data, head_start)
