@@ -316,9 +316,7 @@ cdef class Keyspace(KeyTables):
             register_packers()
 
     def __dealloc__(self):
-        while self.ring_count:
-            Py_DECREF(self.ring_pop())
-        free(self.ring)
+        self.free_ring()
 
     @property
     def snapshot_count(self):
@@ -367,19 +365,40 @@ cdef class Keyspace(KeyTables):
 
     cdef int queue_for_packing(self, bytes key) except -1:
         """Queue a key whose value is an object, so that it is packed again after other values have been unpacked."""
-        cdef uint32_t capacity, i
-        cdef PyObject **ring
         if self.ring_count >= UNPACKED_MAX:
             self.pack_oldest()
             self.pack_oldest()
         if self.ring_count == self.ring_capacity:
-            capacity = 2 * self.ring_capacity if self.ring_capacity else UNPACKED_MAX
-            ring = <PyObject **>realloc(self.ring, capacity * sizeof(PyObject *))
-            if ring == NULL:
-                raise MemoryError
-            for i in range(self.ring_start):  # unwrap the ring: move the wrapped part after the rest
-                ring[self.ring_capacity + i] = ring[i]
-            self.ring, self.ring_capacity = ring, capacity
+            self.rebuild_ring()
+        return self.ring_push(key)
+
+    cdef int rebuild_ring(self) except -1:
+        """Replace the full ring with one that has each of its keys once, and room for as many again.
+
+        A key is queued each time that it is created. While the running request holds its value, none of those entries can
+        leave, so the ring would otherwise grow with each creation.
+        """
+        cdef dict keys = {}
+        for index in range(self.ring_count):
+            keys[<bytes>self.ring[(self.ring_start + index) % self.ring_capacity]] = None
+        cdef uint32_t capacity = max(UNPACKED_MAX, 2 * len(keys))
+        cdef PyObject **ring = <PyObject **>malloc(capacity * sizeof(PyObject *))
+        if ring == NULL:
+            raise MemoryError
+        self.free_ring()
+        self.ring, self.ring_capacity, self.ring_start = ring, capacity, 0
+        for key in keys:
+            self.ring_push(key)
+        return 0
+
+    cdef void free_ring(self) noexcept:
+        """Release the ring and its keys."""
+        while self.ring_count:
+            Py_DECREF(self.ring_pop())
+        free(self.ring)
+
+    cdef int ring_push(self, bytes key) except -1:
+        """Append a key to the ring, which must have room."""
         Py_INCREF(key)
         self.ring[(self.ring_start + self.ring_count) % self.ring_capacity] = <PyObject *>key
         self.ring_count += 1
@@ -396,7 +415,7 @@ cdef class Keyspace(KeyTables):
         """Pack the value that was queued first, or queue it again if it is still referenced."""
         cdef bytes key = self.ring_pop()
         Py_DECREF(key)
-        return self.requeue(key) if self.pack_value(self.find(key)) == IS_REFERENCED else 0
+        return self.ring_push(key) if self.pack_value(self.find(key)) == IS_REFERENCED else 0
 
     cdef int pack_value(self, uint64_t *bucket) except -1:
         """Pack the value in `bucket`, if there is one that can be packed. Return 0, or IS_REFERENCED if it is in use."""
@@ -421,13 +440,6 @@ cdef class Keyspace(KeyTables):
         memcpy(entry_value(new_entry), PyBytes_AS_STRING(data), len(data))
         table_replace(&self.slots, bucket, new_entry)
         entry_free(e)
-        return 0
-
-    cdef int requeue(self, bytes key) except -1:
-        """Append a key that was just popped to the ring again."""
-        Py_INCREF(key)  # the pop has made space
-        self.ring[(self.ring_start + self.ring_count) % self.ring_capacity] = <PyObject *>key
-        self.ring_count += 1
         return 0
 
     def pack_all(self):

@@ -37,10 +37,12 @@ cdef class Keyspace(KeyTables):
     cdef object replace_found(self, int64_t slot, bytes key, value, int64_t expiry_ms)
     cdef object unpack_value(self, uint64_t *bucket, bytes key)
     cdef int queue_for_packing(self, bytes key) except -1
+    cdef int rebuild_ring(self) except -1
+    cdef void free_ring(self) noexcept
+    cdef int ring_push(self, bytes key) except -1
     cdef bytes ring_pop(self)
     cdef int pack_oldest(self) except -1
     cdef int pack_value(self, uint64_t *bucket) except -1
-    cdef int requeue(self, bytes key) except -1
     cdef inline uint64_t *find(self, bytes key) noexcept
     cdef int put(self, Table *table, bytes key, value, int64_t expire_at, bint keep_ttl) except -1
     cdef object pop_key(self, Table *table, bytes key, default)

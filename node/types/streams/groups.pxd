@@ -21,4 +21,5 @@ cdef class ConsumerGroup:
     cpdef get_delivery(self, entry_id)
     cdef Consumer _get_owner(self, delivery)
     cpdef assign(self, entry_id, Consumer consumer, time_ms, count)
+    cdef _drop_heap_if_stale(self)
     cpdef bint remove_pending(self, entry_id) except -1

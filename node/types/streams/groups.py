@@ -60,7 +60,7 @@ class ConsumerGroup:
         self.nack_consumer = Consumer(b"", 0)
         self._nack_count = 0
         self._idle_heap: list[tuple[int, int]] | None = None
-        """A heap of (delivery time, ID) that may hold stale items. None until entries are first claimed by idle time."""
+        """A heap of (delivery time, ID) that may hold stale items. It is built when entries are claimed by idle time."""
 
     def copy(self) -> ConsumerGroup:
         """Return an independent copy."""
@@ -116,7 +116,13 @@ class ConsumerGroup:
             owner.pending.discard(entry_id)
         if self._idle_heap is not None:
             heappush(self._idle_heap, (time_ms, entry_id))
+            self._drop_heap_if_stale()
         return delivery
+
+    def _drop_heap_if_stale(self) -> None:
+        """Drop the heap of idle times if most of its items are stale. No further claim may come that would remove them."""
+        if self._idle_heap is not None and len(self._idle_heap) > 2 * len(self.pending) + _STALE_HEAP_ITEMS:
+            self._idle_heap = None
 
     def pop_longest_idle(
         self, latest_ms: int, count: int, exists: Callable[[int], bool], admit: Callable[[int], bool] | None = None
@@ -150,7 +156,7 @@ class ConsumerGroup:
         An entry is skipped if `exists(its ID)` is false, meaning that it has left the stream.
         """
         heap = self._idle_heap
-        if heap is None or len(heap) > 2 * len(self.pending) + _STALE_HEAP_ITEMS:
+        if heap is None:
             heap = self._idle_heap = [
                 (self.get_delivery(entry_id).time_ms, entry_id) for entry_id in self.pending.iter_ids_from(0)
             ]
@@ -169,6 +175,7 @@ class ConsumerGroup:
         if delivery is None:
             return False
         self._get_owner(delivery).pending.discard(entry_id)
+        self._drop_heap_if_stale()
         return True
 
     def drop_consumer(self, name: bytes) -> int:
