@@ -185,11 +185,12 @@ class BlockedClients:
         kind: type | None,
         timeout_ms: int,
         at_timeout: Reply,
+        retry_at_ms: int | None = None,
     ) -> Deferred:
         """Block `client` until `request` succeeds on one of `keys`, and return its deferred reply.
 
-        The request is run again when one of the keys changes and holds a value of type `kind` (None: on any change).
-        After `timeout_ms` (0 waits forever) the reply is `at_timeout`.
+        The request is run again when one of the keys changes and holds a value of type `kind` (None: on any change),
+        and at the Unix time `retry_at_ms`. After `timeout_ms` (0 waits forever) the reply is `at_timeout`.
         """
         command, args = request
         index, deferred = client.database.index, Deferred(True)
@@ -213,6 +214,8 @@ class BlockedClients:
             self.timeout_count += 1
             self._update_due_time(waiter)
             self._schedule_tick(deadline_ms)
+        if retry_at_ms is not None:
+            self.schedule_retry(client, retry_at_ms)
         return deferred
 
     def _enqueue(self, waiter: BlockedRequest, key: BlockingKey) -> None:

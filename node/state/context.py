@@ -108,7 +108,7 @@ class Context(shared_fields.ContextFields):
         """False if the changes are certainly sent nowhere, so that a handler may skip `propagate`."""
         self.events: list[tuple[str, bytes]] = []
         self.hits = self.misses = 0
-        self.blocking: tuple[Args, Sequence[bytes], type | None, int, Reply] | None = None
+        self.blocking: tuple[Args, Sequence[bytes], type | None, int, Reply, int | None] | None = None
         """The arguments of `block`, until the native engine has blocked the client."""
         self.failure: tuple[Client, Args, Exception] | None = None
         """A request from the primary or the AOF that has failed on the fast path, until the executor raises its error."""
@@ -439,24 +439,34 @@ class Context(shared_fields.ContextFields):
 
     # Blocking ---------------------------------------------------------------------------------------------------------
 
-    def block(self, args: Args, keys: Sequence[bytes], kind: type | None, timeout_ms: int, at_timeout: Reply) -> Reply:
+    def block(
+        self,
+        args: Args,
+        keys: Sequence[bytes],
+        kind: type | None,
+        timeout_ms: int,
+        at_timeout: Reply,
+        retry_at_ms: int | None = None,
+    ) -> Reply:
         """Block the client until one of `keys` changes and holds a value of type `kind` (None for any change).
 
-        The request `args` is then retried. After `timeout_ms` (0 waits forever) the reply is `at_timeout`. See
-        `node/clients/blocking.py`.
+        The request `args` is then retried, and also at the Unix time `retry_at_ms`. After `timeout_ms` (0 waits forever)
+        the reply is `at_timeout`. See `node/clients/blocking.py`.
 
         The handler must return this method's result: a deferred reply, `STILL_BLOCKED`, or `at_timeout` where
         blocking is not allowed, as in MULTI.
         """
         if self.is_retry:
+            if retry_at_ms is not None:
+                self.node.blocking.schedule_retry(self.client, retry_at_ms)
             return STILL_BLOCKED
         if not self.may_block:
             return at_timeout
         if self.is_dispatched:
-            self.blocking = args, keys, kind, timeout_ms, at_timeout
+            self.blocking = args, keys, kind, timeout_ms, at_timeout, retry_at_ms
             return STILL_BLOCKED
         command = self.node.commands.resolve(args)
-        return self.node.blocking.block(self.client, (command, args), keys, kind, timeout_ms, at_timeout)
+        return self.node.blocking.block(self.client, (command, args), keys, kind, timeout_ms, at_timeout, retry_at_ms)
 
     # Reporting changes ------------------------------------------------------------------------------------------------
 

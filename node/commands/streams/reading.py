@@ -386,10 +386,9 @@ def _read_or_block(ctx: Context, args: Args, is_group_read: bool) -> Reply:
         return NamedPairs(results)
     if request.block_ms is None:
         return NULL_ARRAY
-    reply = ctx.block(request.args, request.keys, None if is_group_read else Stream, request.block_ms, NULL_ARRAY)
-    if request.claim_idle_ms is not None:
-        ctx.node.blocking.schedule_retry(ctx.client, _compute_next_claim_ms(ctx, request, request.claim_idle_ms))
-    return reply
+    kind = None if is_group_read else Stream
+    retry_at_ms = None if request.claim_idle_ms is None else _compute_next_claim_ms(ctx, request, request.claim_idle_ms)
+    return ctx.block(request.args, request.keys, kind, request.block_ms, NULL_ARRAY, retry_at_ms)
 
 
 def _compute_next_claim_ms(ctx: Context, request: StreamReadRequest, idle_ms: int) -> int:

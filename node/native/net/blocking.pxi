@@ -22,9 +22,10 @@ cdef class NativeBlocking:
     cdef int block(self, NativeTransport link, const Command *command) except -1:
         """Block a client whose request has returned BLOCKED, as its handler has asked with `Context.block`."""
         cdef ContextFields context = self.dispatcher.context
-        (args, keys, kind, timeout_ms, at_timeout), context.blocking = context.blocking, None
+        (args, keys, kind, timeout_ms, at_timeout, retry_at_ms), context.blocking = context.blocking, None
         due_ms = self.registry.next_due_ms
-        link.block(self.add_waiter(link.client, (<object>command.python, args), keys, kind, timeout_ms, at_timeout))
+        request = (<object>command.python, args)
+        link.block(self.add_waiter(link.client, request, keys, kind, timeout_ms, at_timeout, retry_at_ms))
         if self.dispatcher.engine.costs.ns != NULL:
             link.client.spent_ns = self.dispatcher.service.counters.ticks_to_ns(self.dispatcher.engine.last_cost.ticks)
         if self.registry.next_due_ms != due_ms:  # it has set a timer
