@@ -19,6 +19,7 @@ from hashslot.node.memory.client_census import ClientCensus
 from hashslot.node.memory.clients import count_condemned_bytes, get_client_memory_limit
 from hashslot.node.memory.eviction import EvictionPolicy, EvictionSampler
 from hashslot.node.memory.key_access import KeyAccessTracker
+from hashslot.node.memory.process import read_resident_bytes
 from hashslot.node.memory.release import MemoryReleaser
 from hashslot.node.memory.sizes import estimate_key_size
 from hashslot.node.memory.transfers import TransferMemory
@@ -41,6 +42,7 @@ _USED_MIN = 4096
 _CHECK_INTERVAL_BYTES = 1 << 20
 _KEYS_PER_CLOCK_CHECK = 16
 _FREE_STEP_ELEMENTS = 500
+_GROWTH_BYTES_PER_FREE_STEP = 128 * 1024
 _BACKGROUND_NS = 500_000
 
 
@@ -116,6 +118,8 @@ class MemoryLimiter:
         self._buffer_bytes = self._pending_free_bytes = self._peak = self.peak_ms = 0
         self._overhead_bytes = 0
         """What `_count_all_but_backlog` returned when the node last had no keys. A flush does not free that."""
+        self._size_at_first_free: int | None = None
+        """The memory, with garbage, when lazy freeing began. None while nothing waits to be freed."""
         self._readers_of_flushed: list[tuple[Database, Walker]] = []
         self._first_database = 0
         self._is_exhausted = False
@@ -226,10 +230,19 @@ class MemoryLimiter:
         return bool(self._readers_of_flushed)
 
     def free_pending(self, queue: LazyFreeQueue, budget: int) -> None:
-        """Free about `budget` elements of the deleted values in `queue`.
+        """Free about `budget` elements of the deleted values in `queue`, and repeat that if memory has grown meanwhile.
 
-        Values that were already subtracted from `used` are not subtracted again.
+        Clients can create and delete values faster than a fixed rate frees them. The steps therefore multiply with the
+        growth since freeing began, until they keep up.
         """
+        size = self.accounting.count_data() if self.accounting.counts_garbage else read_resident_bytes()
+        first_size = size if self._size_at_first_free is None else self._size_at_first_free
+        for _ in range(1 + max(0, size - first_size) // _GROWTH_BYTES_PER_FREE_STEP):
+            self._free_elements(queue, budget)
+        self._size_at_first_free = first_size if queue else None
+
+    def _free_elements(self, queue: LazyFreeQueue, budget: int) -> None:
+        """Free about `budget` elements of `queue`. What was already subtracted from `used` is not subtracted again."""
         if not self._pending_free_bytes:
             queue.free(budget)
             return

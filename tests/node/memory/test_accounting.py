@@ -11,6 +11,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from hashslot.node.keyspace.lazy_free import LazyFreeQueue
 from hashslot.node.native.choice import NATIVE
 from hashslot.node.persistence.options import SaveOptions
 from hashslot.node.persistence.snapshot import IncrementalSnapshot
@@ -230,3 +231,16 @@ def test_python_engine_passes_these_tests_too() -> None:
     command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "-k", "not collector", __file__]
     result = subprocess.run(command, env={**os.environ, "HASHSLOT_NATIVE": "0"}, capture_output=True, text=True, timeout=110)
     assert result.returncode == 0, result.stdout[-4000:]
+
+
+@pytest.mark.skipif(not NATIVE, reason="the Python engine goes by the size of the process")
+def test_lazy_freeing_keeps_up_with_values_that_are_replaced_faster_than_its_budget() -> None:
+    redis, queue = Harness(), LazyFreeQueue()
+    redis.io.free_later, redis.io.is_freeing = queue.add, queue.__bool__
+    redis.run("RPUSH", "list", *(b"\0%d" % number for number in range(20_000)))
+    sizes = []
+    for _ in range(400):
+        redis.run("COPY", "list", "copy", "REPLACE")
+        redis.node.memory.free_pending(queue, 4000)
+        sizes.append(redis.node.memory.accounting.count_data())
+    assert max(sizes[200:]) - max(sizes[:200]) < 1 << 20
