@@ -13,10 +13,10 @@ def find_keys_and_flags(command: Command, request: Args) -> list[KeyUse]:
 
     The list is empty if the request's `numkeys` argument is invalid.
     """
-    if command.find_keys is not None and any(spec.incomplete or spec.unknown for spec in command.keys):
+    if command.find_keys is not None:
         # The first spec describes the first key, and the last spec all others: SORT ... STORE writes its second key.
         flags = [spec.flags for spec in command.keys] or [""]
-        return [(index, flags[-1 if number else 0]) for number, index in enumerate(command.find_keys(request))]
+        return [(index, flags[-1 if number else 0]) for number, index in enumerate(command.find_key_positions(request))]
     uses: list[KeyUse] = []
     for spec in command.keys:
         positions = spec.find_positions(request) if spec.flags != "not_key" else []  # "not_key" marks shard channels.

@@ -39,7 +39,7 @@ _RESULT_BYTES = 32
 _PARTIAL_SORT_RATIO = 64
 """A heap is faster than sorting if there are this many times more elements than LIMIT reaches."""
 _NOT_NUMBERS = "ERR One or more scores can't be converted into double"
-_OPTION_ARITY = {b"LIMIT": 2, b"GET": 1, b"BY": 1}
+_OPTION_ARITY = {b"LIMIT": 2, b"GET": 1, b"BY": 1, b"STORE": 1}
 
 
 # Options --------------------------------------------------------------------------------------------------------------

@@ -41,6 +41,8 @@ _UNDELIVERED_NEEDS_GROUP = (
     "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option."
 )
 
+_AMBIGUOUS_STREAMS = "ERR A group or consumer that is called STREAMS needs GROUP as the first option"
+
 _LIMIT_OPTIONS = NewOptions("8.10.0", "MAXCOUNT MAXSIZE")
 
 _RETRY_MS = 10
@@ -152,6 +154,8 @@ def _parse_group_option(request: StreamReadRequest, option: bytes, index: int, i
         raise CommandError(_ONLY_GROUP.format(option.decode()))
     if option == b"GROUP":
         request.group, request.consumer = request.args[index + 1], request.args[index + 2]
+        if index > 1 and b"STREAMS" in (to_upper(request.group), to_upper(request.consumer)):
+            raise CommandError(_AMBIGUOUS_STREAMS)  # The key spec would find other keys, for ACLs and for routing.
     elif option == b"CLAIM":
         request.claim_idle_ms = _parse_min_idle_ms(request.args[index + 1])
     else:

@@ -114,7 +114,7 @@ def test_excessive_negative_count_is_rejected(redis: Harness) -> None:
         (("ZRANGESTORE", "d", "a", 0, -1), [b"d", b"a"]),
         (("GEOSEARCHSTORE", "d", "a", "FROMMEMBER", "x", "BYRADIUS", 1, "m"), [b"d", b"a"]),
         (("GEORADIUS", "a", 1, 1, 1, "m", "STORE", "d"), [b"a", b"d"]),
-        (("GEORADIUS", "a", 1, 1, 1, "m", "STORE", "d", "STOREDIST", "e"), [b"a", b"d", b"e"]),
+        (("GEORADIUS", "a", 1, 1, 1, "m", "STORE", "d", "STOREDIST", "e"), [b"a", b"e"]),
         (("GEORADIUSBYMEMBER", "a", "STORE", 1, "m", "ASC"), [b"a"]),
         (("GEORADIUS", "a", 1, 1, 1, "m"), [b"a"]),
     ],
