@@ -83,8 +83,9 @@ _IMPLIED_CATEGORIES = (
 """The ACL categories that follow from a command's flags."""
 
 _UNFLAGGED_READS = frozenset(
-    ("function|list", "function|dump", "function|stats", "cluster|countkeysinslot", "cluster|getkeysinslot", "ft._gather")
-)
+    ("function|list", "function|dump", "function|stats", "cluster|countkeysinslot", "cluster|getkeysinslot",
+     "cluster|slot-stats", "memory|stats", "ft._gather")
+)  # fmt: skip
 """The commands that read the data, but have neither keys nor the `readonly` flag."""
 
 

@@ -104,7 +104,16 @@ def test_woken_client_gets_uncommitted_only_if_it_has_written(served):
     assert (reader.take(), popper.take()) == (UNCONFIRMED_READ, UNCOMMITTED)
 
 
-@pytest.mark.parametrize("command", ["FUNCTION LIST", "FUNCTION DUMP", "FUNCTION STATS", "CLUSTER GETKEYSINSLOT 7629 1"])
+@pytest.mark.parametrize(
+    "command",
+    [
+        "FUNCTION LIST",
+        "FUNCTION DUMP",
+        "FUNCTION STATS",
+        "CLUSTER GETKEYSINSLOT 7629 1",
+        "CLUSTER SLOT-STATS ORDERBY key-count",
+    ],
+)
 def test_read_without_keys_waits_for_the_commit(served, command):
     client = served.connect()
     served.connect().execute(["FUNCTION", "LOAD", LIBRARY])
