@@ -7,6 +7,9 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
 from msgspec import Struct
 
 from hashslot.local.launching.certificates import ensure_certificates
@@ -64,6 +67,15 @@ class CertificateSet(Struct, frozen=True):
             "x509", "-req", "-in", request, *signer, "-days", days, "-extfile", extensions_file, "-out", certificate
         )
         return certificate
+
+    def sign_with_common_name(self, name: str, common_name: str) -> None:
+        """Create a certificate like `sign`, for a `common_name` that cannot be passed on a command line."""
+        model = x509.load_pem_x509_certificate((self.directory / "node.crt").read_bytes())
+        subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, common_name)])
+        validity = model.not_valid_before_utc, model.not_valid_after_utc
+        builder = x509.CertificateBuilder(model.issuer, subject, model.public_key(), 1, *validity, list(model.extensions))
+        certificate = builder.sign(load_pem_private_key((self.directory / "ca.key").read_bytes(), None), SHA256())
+        (self.directory / f"{name}.crt").write_bytes(certificate.public_bytes(Encoding.PEM))
 
     def use_plain_authority(self) -> None:
         """Replace the authority by one of a plain `openssl req -x509`, which has another name and no keyUsage."""

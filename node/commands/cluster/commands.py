@@ -37,7 +37,8 @@ group = CommandGroup("cluster")
 
 QUERY_FLAGS = Flag.STALE
 STATUS_FLAGS = Flag.LOADING | Flag.STALE
-ADMIN_FLAGS = Flag.ADMIN | Flag.STALE | Flag.NO_ASYNC_LOADING
+ADMIN_FLAGS = Flag.ADMIN | Flag.NOSCRIPT | Flag.STALE | Flag.NO_ASYNC_LOADING
+"""Redis 8.8 allows these commands in scripts, although a script must keep the role and the slots that admitted it."""
 NONDETERMINISTIC = ("nondeterministic_output",)
 
 VOTER_WAIT_MS = 2000

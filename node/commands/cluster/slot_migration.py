@@ -15,10 +15,10 @@ from hashslot.cluster.slots import SlotError, SlotRange, parse_slot
 from hashslot.cluster.synchronous import slot_targets
 from hashslot.gossip.ids import NodeId
 from hashslot.node.commands.cluster import commands as cluster_commands
-from hashslot.node.commands.cluster.commands import require_cluster, subcommand
+from hashslot.node.commands.cluster.commands import ADMIN_FLAGS, require_cluster, subcommand
 from hashslot.node.commands.cluster.discarded import postpone_while_discarding
 from hashslot.node.protocol.errors import SYNTAX, CommandError, arity_error
-from hashslot.node.protocol.registry import Args, Flag
+from hashslot.node.protocol.registry import Args
 from hashslot.node.protocol.resp import NO_REPLY, OK, Reply
 from hashslot.node.replication.compatibility import CHUNKS_CAPABILITY, UNINDEXED_CAPABILITY, FeatureLevel
 from hashslot.node.state.client import SlowPathFlags
@@ -29,7 +29,6 @@ group = cluster_commands.group
 """The CLUSTER command group, extended with the subcommands of this module."""
 
 _ID_LENGTH = 40
-_ADMIN_FLAGS = Flag.ADMIN | Flag.STALE | Flag.NO_ASYNC_LOADING
 _ESTABLISH_FIELDS = (b"source", b"name")
 _SYNCSLOTS_VERBS = {word.encode(): word for word in SyncSlotsMessage}
 
@@ -124,7 +123,7 @@ def check_no_atomic_migration(ctx: Context, slot: int, *, names_owner: bool) -> 
 @subcommand(
     "CLUSTER MIGRATESLOTS <SLOTSRANGE start-slot end-slot [start-slot end-slot ...] NODE node-id> [...]",
     arity=-4,
-    flags=_ADMIN_FLAGS,
+    flags=ADMIN_FLAGS,
     since="9.0.0",
     valkey_since="9.0.0",
     is_always_accepted=True,
@@ -189,7 +188,7 @@ def _parse_target_node(cluster: ClusterMachine, text: bytes) -> NodeId:
 @subcommand(
     "CLUSTER GETSLOTMIGRATIONS",
     arity=2,
-    flags=_ADMIN_FLAGS,
+    flags=ADMIN_FLAGS,
     since="9.0.0",
     valkey_since="9.0.0",
     is_always_accepted=True,
@@ -225,7 +224,7 @@ def _describe_job(ctx: Context, job: MigrationJob) -> dict[bytes, Reply]:
 @subcommand(
     "CLUSTER CANCELSLOTMIGRATIONS",
     arity=2,
-    flags=_ADMIN_FLAGS,
+    flags=ADMIN_FLAGS,
     since="9.0.0",
     valkey_since="9.0.0",
     summary="Cancels all atomic slot migrations of which this node is the source.",
@@ -249,7 +248,7 @@ def cancelslotmigrations(ctx: Context, args: Args) -> Reply:
     "CLUSTER MIGRATION <IMPORT start-slot end-slot [start-slot end-slot ...] | CANCEL <ID task-id | ALL> |"
     " STATUS <ID task-id | ALL>>",
     arity=-4,
-    flags=_ADMIN_FLAGS,
+    flags=ADMIN_FLAGS,
     since="8.4.0",
     summary="Imports slots from other nodes atomically, or reports on or cancels such imports.",
     complexity="O(N) for N slots.",
@@ -331,7 +330,7 @@ def _find_import_source(cluster: ClusterMachine, slots: list[int]) -> NodeId:
 @subcommand(
     "CLUSTER SYNCSLOTS [arg [arg ...]]",
     arity=-3,
-    flags=_ADMIN_FLAGS,
+    flags=ADMIN_FLAGS,
     since="9.0.0",
     valkey_since="9.0.0",
     redis_since="8.4.0",

@@ -284,6 +284,18 @@ def test_client_is_authenticated_by_its_certificate_name(field: str, tmp_path: P
     assert results[:4] == results[4:] and results[0] == "urn:alice"
 
 
+def test_common_name_does_not_end_at_a_nul_byte(tmp_path: Path, good: CertificateSet) -> None:
+    good.sign_with_common_name("forged", "alice\0.example.com")
+    port = free_port()
+    with start(
+        "hashslot", tmp_path, *good.build_server_options(port, auth_clients="yes"), "--tls-auth-clients-user", "CN"
+    ) as node:
+        node.client.acl_setuser("alice", enabled=True, passwords=["+secret"], commands=["+@all"])
+        with node.connect(port=port, **good.build_client_options("forged")) as client:
+            assert client.acl_whoami() == "default"
+        assert node.client.acl_log()[0]["username"] == "alice\0.example.com"
+
+
 def test_node_with_an_untrusted_certificate_cannot_join(tmp_path: Path, good: CertificateSet) -> None:
     other = create_certificates(tmp_path / "other")
     options = ["--cluster-enabled", "yes", "--cluster-node-timeout", "1000"]

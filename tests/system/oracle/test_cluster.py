@@ -240,6 +240,8 @@ def test_subcommand_metadata_matches_real_servers(real: ServerProcess) -> None:
         flags = {item.name.lower() for item in command.flags}  # type: ignore[union-attr]
         if real.kind == "redis" and name.decode() in LATER_FLAGS:
             flags.discard("loading")
+        if name != b"reset":  # A script may not change the cluster, as in later releases.
+            flags.discard("noscript")
         if (real.kind, name) != ("redis", b"replicate"):  # It lacks REPLICATE NO ONE.
             assert command.arity == metadata[1], name
         assert flags == {item.decode() for item in metadata[2]}, name

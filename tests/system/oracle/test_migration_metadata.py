@@ -19,6 +19,8 @@ from tests.system.oracle.reference_servers import ReferenceServers
 
 KNOWN_DIFFERENCES = {
     ("redis", "cluster|setslot", "history"): "TIMEOUT came with Valkey 8",
+    ("redis", "cluster|setslot", "flags"): "a script may not call it",
+    ("valkey", "cluster|setslot", "flags"): "a script may not call it",
 }
 """Why our metadata may differ, by server, command and field."""
 
