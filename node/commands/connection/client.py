@@ -283,7 +283,7 @@ def client_import_source(ctx: Context, args: Args) -> Reply:
 @group.command(
     "CLIENT REPLY <ON | OFF | SKIP>",
     arity=3,
-    flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.ALLOW_BUSY,
+    flags=Flag.NOSCRIPT | Flag.LOADING | Flag.STALE | Flag.NO_MULTI | Flag.ALLOW_BUSY,
     since="3.2.0",
     summary="Turns this connection's replies on or off, or skips the next one.",
     of="CLIENT",

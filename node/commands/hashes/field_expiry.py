@@ -423,14 +423,16 @@ def hgetdel(ctx: Context, args: Args) -> Reply:
     if hash_value is None:
         return [None] * len(fields)
     hash_value.is_hashtable(ctx.config)
-    replies: list[bytes | None] = []
-    seen: set[bytes] = set()
-    for field in fields:
-        replies.append(None if field in seen else hash_value.get(field))
-        seen.add(field)
+    replies = _read_fields_once(hash_value, fields)
     _delete_fields(ctx, key, hash_value, fields)
     ctx.hand_out()
     return replies
+
+
+def _read_fields_once(hash_value: Hash, fields: Args) -> list[bytes | None]:
+    """Return the values of `fields` that are about to be deleted. A repeated field has one only the first time."""
+    values = {field: hash_value.get(field) for field in fields}
+    return [values.pop(field, None) for field in fields]
 
 
 @group.command(
@@ -452,7 +454,8 @@ def hgetex(ctx: Context, args: Args) -> Reply:
     fields = options.fields or []
     if hash_value is None:
         return [None] * len(fields)
-    replies = [hash_value.get(field) for field in fields]
+    deletes = options.expires_at_ms is not None and ctx.is_already_expired(options.expires_at_ms)
+    replies = _read_fields_once(hash_value, fields) if deletes else [hash_value.get(field) for field in fields]
     existing = [field for field in dict.fromkeys(fields) if field in hash_value]
     if options.expires_at_ms is not None:
         hash_value.is_hashtable(ctx.config)

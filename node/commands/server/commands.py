@@ -143,6 +143,7 @@ def swapdb(ctx: Context, args: Args) -> Reply:
         node.observers.notify_replaced(second_db, first_db)
         first_db.swap(second_db)
         node.key_access.swap(first_db, second_db)
+        node.tracking.invalidate_all()
     ctx.dirty += 1
     return OK
 

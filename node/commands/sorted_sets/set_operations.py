@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from itertools import batched
 
 from msgspec import Struct, field
 
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.sorted_sets.common import KEYS_COUNTED, KEYS_STORE, interleave_scores, parse_score, store_result
+from hashslot.node.engine.emulation import get_client_version
+from hashslot.node.kernels.scalars import format_double
 from hashslot.node.protocol.changes import NewOptions
 from hashslot.node.protocol.errors import SYNTAX, WRONG_TYPE, CommandError
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag
@@ -29,6 +32,7 @@ _INTERSECTION_COMPLEXITY = (
 _DIFFERENCE_COMPLEXITY = "O(L + (N-K)log(N)) at worst, for L members in all inputs, N in the first and K in the result."
 _BAD_LIMIT = "ERR LIMIT can't be negative"
 _BAD_WEIGHT = "ERR weight value is not a float"
+_MEMBERS_PER_ZADD = 1024
 
 Aggregate = Callable[[float, float], float]
 
@@ -159,11 +163,17 @@ def _compute_union(operation: _SetOperation) -> dict[bytes, float]:
     return total
 
 
-def _compute_intersection(operation: _SetOperation) -> dict[bytes, float]:
-    """Return the members that are in all inputs, with their weighted and aggregated scores."""
+def _compute_intersection(ctx: Context, operation: _SetOperation) -> tuple[dict[bytes, float], bool]:
+    """Return the members that are in all inputs with their aggregated scores, and whether older servers may get others.
+
+    An infinity times 0 counts as 0. Redis 8.8 and Valkey 9.1 apply that only to the smallest input, and so does a node that
+    emulates a version or replays what another server has sent.
+    """
     (smallest, weight), *others = operation.sort_inputs_by_size()
     if smallest is None:
-        return {}
+        return {}, False
+    keeps_nan = ctx.client.is_primary or get_client_version(ctx) is not None
+    has_replaced_nan = False
     aggregate = operation.aggregate
     lookups = [(operation.get_input_scores(value), weight) for value, weight in others if value is not None]
     total: dict[bytes, float] = {}
@@ -175,10 +185,13 @@ def _compute_intersection(operation: _SetOperation) -> dict[bytes, float]:
             other = lookup.get(member)
             if other is None:
                 break
-            score = aggregate(score, other * other_weight)
+            other *= other_weight
+            if other != other and not keeps_nan:
+                other, has_replaced_nan = 0.0, True
+            score = aggregate(score, other)
         else:
             total[member] = score
-    return total
+    return total, has_replaced_nan
 
 
 def _compute_difference(operation: _SetOperation) -> dict[bytes, float]:
@@ -254,7 +267,8 @@ def zunionstore(ctx: Context, args: Args) -> Reply:
 def zinter(ctx: Context, args: Args) -> Reply:
     """Run ZINTER: reply with the members that are in all input sets, ordered by their aggregated scores."""
     operation = _parse_operation(ctx, args, 1, _COMBINE_OPTIONS)
-    return _build_sorted_reply(_compute_intersection(operation), operation.with_scores)
+    scores, _ = _compute_intersection(ctx, operation)
+    return _build_sorted_reply(scores, operation.with_scores)
 
 
 @group.command(
@@ -270,9 +284,13 @@ def zinter(ctx: Context, args: Args) -> Reply:
 )
 def zinterstore(ctx: Context, args: Args) -> Reply:
     """Run ZINTERSTORE: store the intersection of the input sets in the destination key, and reply with its size."""
-    return store_result(
-        ctx, args[1], "zinterstore", _compute_intersection(_parse_operation(ctx, args, 2, _COMBINE_STORE_OPTIONS))
-    )
+    scores, differs_on_replicas = _compute_intersection(ctx, _parse_operation(ctx, args, 2, _COMBINE_STORE_OPTIONS))
+    size = store_result(ctx, args[1], "zinterstore", scores)
+    if differs_on_replicas and scores:
+        ctx.propagate(b"DEL", args[1])
+        for batch in batched(scores.items(), _MEMBERS_PER_ZADD, strict=False):
+            ctx.propagate(b"ZADD", args[1], *[arg for member, score in batch for arg in (format_double(score), member)])
+    return size
 
 
 @group.command(

@@ -97,7 +97,7 @@ class AddTrimOptions:
         trimmed_ids = references.find_trimmable_ids(stream, max_length, min_id, limit, acked)
         if acked:
             self.deleted_ids = trimmed_ids
-            return sum([stream.delete(entry_id) for entry_id in trimmed_ids])
+            return sum([stream.trim_entry(entry_id) for entry_id in trimmed_ids])
         self.released_ids = references.release_from_all_groups(stream, trimmed_ids)
         return stream.trim_to_length(stream.length - len(trimmed_ids), False, 0)
 
@@ -133,7 +133,7 @@ class AddTrimOptions:
         trims = [self.strategy, b"=", exact[self.threshold_index]] if self.strategy and self.deleted_ids is None else []
         if entry or trims:
             ctx.propagate(args[0], args[1], *trims, *entry)
-        references.propagate_deletions(ctx, args[1], self.deleted_ids or [])
+        references.propagate_trimmed_entries(ctx, args[1], self.deleted_ids or [])
         references.propagate_acks(ctx, args[1], self.released_ids or {})
 
 

@@ -10,11 +10,14 @@ from __future__ import annotations
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.streams.common import lookup_group, parse_stream_id
 from hashslot.node.commands.streams.references import (
+    TRIM_MARK,
+    is_pending,
     is_referenced,
     propagate_acks,
     propagate_deletions,
     release_from_all_groups,
 )
+from hashslot.node.engine.emulation import get_client_version
 from hashslot.node.protocol.errors import SYNTAX, CommandError
 from hashslot.node.protocol.registry import KEY_DELETE, Args, CommandGroup, Flag, KeySpec
 from hashslot.node.protocol.resp import Reply
@@ -41,10 +44,14 @@ def xdel(ctx: Context, args: Args) -> Reply:
     if stream is None:
         return 0
     entry_ids = [parse_stream_id(text) for text in args[2:]]
-    removed = sum([stream.delete(entry_id) for entry_id in entry_ids])
+    is_marked = args[-1] == TRIM_MARK
+    remove = stream.trim_entry if is_marked and ctx.client.is_primary else stream.delete
+    removed = sum([remove(entry_id) for entry_id in entry_ids])
     if removed:
         ctx.modified("xdel", args[1])
         ctx.dirty += removed - 1
+        if is_marked and not ctx.client.is_primary:
+            propagate_deletions(ctx, args[1], entry_ids)  # In the usual spelling, which no replica takes for a trim.
     return removed
 
 
@@ -118,7 +125,9 @@ def xdelex(ctx: Context, args: Args) -> Reply:
     deleted: list[int] = []
     for entry_id in entry_ids:
         if policy == b"ACKED" and is_referenced(stream, entry_id):
-            results.append(_STILL_REFERENCED)
+            is_known = entry_id in stream or is_pending(stream, entry_id)
+            is_emulated = get_client_version(ctx) is not None  # To Redis 8.8, any ID ahead of a group is referenced.
+            results.append(_STILL_REFERENCED if is_known or is_emulated else _NOT_FOUND)
         elif stream.delete(entry_id):
             results.append(_DELETED)
             deleted.append(entry_id)

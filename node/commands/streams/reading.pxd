@@ -47,7 +47,8 @@ cdef _deliver_new_entries(
     Context ctx, list key_and_group, Stream stream, ConsumerGroup group, Consumer consumer, list entry_ids, bint no_ack
 )
 cdef _read_consumer_history(
-    Context ctx, Stream stream, ConsumerGroup group, Consumer consumer, after_id, StreamReadRequest request
+    Context ctx, StreamReadRequest request, list key_and_group, Stream stream, ConsumerGroup group, Consumer consumer,
+    after_id
 )
 cdef _read_or_block(Context ctx, list args, bint is_group_read)
 cdef _compute_next_claim_ms(Context ctx, StreamReadRequest request, idle_ms)

@@ -18,6 +18,7 @@ from hashslot.node.commands.streams.common import (
     propagate_new_consumer,
 )
 from hashslot.node.commands.streams.reply_limit import ReplyLimit
+from hashslot.node.engine.emulation import get_client_version
 from hashslot.node.kernels.scalars import to_upper
 from hashslot.node.kernels.streams import format_id
 from hashslot.node.native.compiled_modules import Int64
@@ -278,7 +279,7 @@ def _read_for_group(
         propagate_new_consumer(ctx, key_and_group, consumer)
     if reads_history:
         ctx.dirty += 1
-        return _read_consumer_history(ctx, stream, group, consumer, after_id, request)
+        return _read_consumer_history(ctx, request, key_and_group, stream, group, consumer, after_id)
     if request.claim_idle_ms is not None:
         return _claim_and_read(ctx, request, key_and_group, stream, group, consumer)
     if not has_new_entries:
@@ -302,7 +303,11 @@ def _claim_and_read(
     assert request.claim_idle_ms is not None
     results: list[Reply] = []
     admit = None if request.limit is None else partial(request.limit.admit_entry, stream)
-    for entry_id in group.pop_longest_idle(ctx.now_ms - request.claim_idle_ms, request.count, stream.__contains__, admit):
+    latest_ms = ctx.now_ms - request.claim_idle_ms
+    idle_ids, deleted_ids = group.pop_longest_idle(latest_ms, request.count, stream.__contains__, admit)
+    if deleted_ids and get_client_version(ctx) is None:
+        _drop_deleted_entries(ctx, key_and_group, group, deleted_ids)
+    for entry_id in idle_ids:
         delivery = group.get_delivery(entry_id)
         idle_ms, count = max(0, ctx.now_ms - delivery.reported_ms), delivery.deliveries
         delivery = group.assign(entry_id, consumer, ctx.now_ms, count + 1)
@@ -320,6 +325,14 @@ def _claim_and_read(
     consumer.active_ms = ctx.now_ms
     ctx.dirty += 1
     return results
+
+
+def _drop_deleted_entries(ctx: Context, key_and_group: Args, group: ConsumerGroup, entry_ids: list[int]) -> None:
+    """Remove the pending `entry_ids`, which have left the stream, from `group`, as XAUTOCLAIM does."""
+    for entry_id in entry_ids:
+        group.remove_pending(entry_id)
+        ctx.propagate(b"XACK", *key_and_group, format_id(entry_id))
+        ctx.dirty += 1
 
 
 def _encode_entry_with_delivery(stream: Stream, entry_id: int, idle_ms: int, count: int) -> EncodedArray:
@@ -356,7 +369,13 @@ def _deliver_new_entries(
 
 
 def _read_consumer_history(
-    ctx: Context, stream: Stream, group: ConsumerGroup, consumer: Consumer, after_id: int, request: StreamReadRequest
+    ctx: Context,
+    request: StreamReadRequest,
+    key_and_group: Args,
+    stream: Stream,
+    group: ConsumerGroup,
+    consumer: Consumer,
+    after_id: int,
 ) -> list[Reply]:
     """Return the consumer's pending entries after `after_id`, within the limits of `request`, and redeliver them.
 
@@ -370,7 +389,8 @@ def _read_consumer_history(
         if encoded is None:
             results.append([format_id(entry_id), NULL_ARRAY])
         else:
-            group.assign(entry_id, consumer, ctx.now_ms, group.get_delivery(entry_id).deliveries + 1)
+            delivery = group.assign(entry_id, consumer, ctx.now_ms, group.get_delivery(entry_id).deliveries + 1)
+            propagate_delivery(ctx, key_and_group, group, format_id(entry_id), delivery)
             results.append(EncodedArray(encoded))
         if len(results) == request.count:
             break
@@ -404,7 +424,7 @@ def _compute_next_claim_ms(ctx: Context, request: StreamReadRequest, idle_ms: in
     for key in request.keys:
         stream = _lookup_stream(ctx, key, True)
         if stream is not None and request.group is not None:
-            due = stream.groups[request.group].peek_longest_idle(stream.__contains__)
+            due = stream.groups[request.group].peek_longest_idle()
             if due is not None:
                 times.append(due[0] + idle_ms)
     return min(times)

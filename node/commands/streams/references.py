@@ -9,10 +9,21 @@ from hashslot.node.state.context import Context
 from hashslot.node.types.streams.ids import format_id
 from hashslot.node.types.streams.stream import Stream
 
+TRIM_MARK = b"00-00"
+"""Ends a propagated XDEL that stands for a trim, which leaves `max-deleted-entry-id` alone.
+
+To other servers it is the ID 0-0, which no entry can have.
+"""
+
 
 def is_referenced(stream: Stream, entry_id: int) -> bool:
     """Return whether any consumer group still needs the entry `entry_id`: has not read it, or has not acknowledged it."""
     return any(entry_id > group.last_id or group.pending.find(entry_id) is not None for group in stream.groups.values())
+
+
+def is_pending(stream: Stream, entry_id: int) -> bool:
+    """Return whether any consumer group has yet to acknowledge the delivered entry `entry_id`, which may be deleted."""
+    return any(group.pending.find(entry_id) is not None for group in stream.groups.values())
 
 
 def find_trimmable_ids(stream: Stream, max_length: int | None, min_id: int, limit: int, only_acked: bool) -> list[int]:
@@ -49,6 +60,12 @@ def propagate_deletions(ctx: Context, key: bytes, entry_ids: list[int]) -> None:
     """Propagate the deletion of `entry_ids`, if there are any, as XDEL."""
     if entry_ids:
         ctx.propagate(b"XDEL", key, *map(format_id, entry_ids))
+
+
+def propagate_trimmed_entries(ctx: Context, key: bytes, entry_ids: list[int]) -> None:
+    """Propagate that a trim with ACKED has removed `entry_ids`, if there are any."""
+    if entry_ids:
+        ctx.propagate(b"XDEL", key, *map(format_id, entry_ids), TRIM_MARK)
 
 
 def propagate_acks(ctx: Context, key: bytes, released: dict[bytes, list[int]]) -> None:

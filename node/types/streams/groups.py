@@ -126,35 +126,35 @@ class ConsumerGroup:
 
     def pop_longest_idle(
         self, latest_ms: int, count: int, exists: Callable[[int], bool], admit: Callable[[int], bool] | None = None
-    ) -> list[int]:
+    ) -> tuple[list[int], list[int]]:
         """Return the IDs of up to `count` (0 for all) pending entries delivered at or before `latest_ms`, longest idle
         first.
 
-        An entry is skipped if `exists(its ID)` is false, meaning that it has left the stream. The returned entries stay
-        pending, but are popped off the group's heap of idle times, so the caller must `assign` each to a consumer
-        again. Takes O(log N) each once the heap is built. The list ends before the first ID that `admit` refuses.
+        The entries among them that have left the stream, for which `exists(its ID)` is false, do not count, and are
+        returned in a second list. All stay pending, but are popped off the group's heap of idle times, so the caller must
+        `assign` each of the first list to a consumer again. Takes O(log N) each once the heap is built. The lists end
+        before the first ID that `admit` refuses.
         """
         ids: list[int] = []
+        deleted_ids: list[int] = []
+        previous = None
         while (
-            (oldest := self.peek_longest_idle(exists)) is not None
-            and oldest[0] <= latest_ms
-            and (not count or len(ids) < count)
+            (oldest := self.peek_longest_idle()) is not None and oldest[0] <= latest_ms and (not count or len(ids) < count)
         ):
             assert self._idle_heap is not None
             entry_id = oldest[1]
-            is_new = not ids or ids[-1] != entry_id  # An entry assigned twice in one millisecond appears twice.
-            if is_new and admit is not None and not admit(entry_id):
-                break
-            heappop(self._idle_heap)
-            if is_new:
-                ids.append(entry_id)
-        return ids
+            if oldest != previous:  # An entry assigned twice in one millisecond appears twice.
+                if not exists(entry_id):
+                    deleted_ids.append(entry_id)
+                elif admit is None or admit(entry_id):
+                    ids.append(entry_id)
+                else:
+                    break
+            previous = heappop(self._idle_heap)
+        return ids, deleted_ids
 
-    def peek_longest_idle(self, exists: Callable[[int], bool]) -> tuple[int, int] | None:
-        """Return (delivery time, ID) of the pending entry that has been idle the longest, or None if there is none.
-
-        An entry is skipped if `exists(its ID)` is false, meaning that it has left the stream.
-        """
+    def peek_longest_idle(self) -> tuple[int, int] | None:
+        """Return (delivery time, ID) of the pending entry that has been idle the longest, or None if there is none."""
         heap = self._idle_heap
         if heap is None:
             heap = self._idle_heap = [
@@ -164,7 +164,7 @@ class ConsumerGroup:
         while heap:
             time_ms, entry_id = heap[0]
             delivery = self.pending.find(entry_id)
-            if delivery is not None and delivery.time_ms == time_ms and exists(entry_id):
+            if delivery is not None and delivery.time_ms == time_ms:
                 return heap[0]
             heappop(heap)
         return None

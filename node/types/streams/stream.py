@@ -369,6 +369,13 @@ class Stream:
 
     def delete(self, entry_id: int) -> bool:
         """Delete an entry (XDEL). Return False if there is no entry with this ID."""
+        if not self.trim_entry(entry_id):
+            return False
+        self.max_deleted_id = max(self.max_deleted_id, entry_id)
+        return True
+
+    def trim_entry(self, entry_id: int) -> bool:
+        """Remove an entry like `delete`, but leave `max_deleted_id` alone, as every trim does."""
         position = self._find_node(entry_id)
         index = self._find_entry(position, entry_id)
         if index < 0:
@@ -378,7 +385,6 @@ class Stream:
         else:
             self._get_writable_node(position).mark_deleted(index)
         self.length -= 1
-        self.max_deleted_id = max(self.max_deleted_id, entry_id)
         if entry_id == self.first_id:
             self.first_id = self.first_valid_id()
         return True

@@ -11,6 +11,7 @@ import pytest
 
 from hashslot.node.protocol.deferred import Deferred
 from hashslot.node.protocol.resp import NULL_ARRAY
+from tests.support.engines.connections import ServedNode
 from tests.support.harness import Harness
 from tests.support.streams import (
     add_entries,
@@ -50,7 +51,7 @@ def test_claimed_entries_come_first_ordered_by_idle_time(redis: Harness) -> None
     redis.run("XDEL", "s", 2)
     redis.advance(5)
     assert read_with_claim(redis, 0) == [("4-0", "v4", 5, 2)], "deleted entries cannot be claimed"
-    assert list_pending_ids(redis, "g") == [b"2-0", b"4-0"]
+    assert list_pending_ids(redis, "g") == [b"4-0"]
 
 
 def test_count_limits_claimed_and_new_entries_together(redis: Harness) -> None:
@@ -149,8 +150,27 @@ def test_claiming_a_few_entries_examines_only_a_few(redis: Harness) -> None:
         return True
 
     for turn in range(1, 50):
-        found = group.pop_longest_idle(redis.node.now_ms - 10, 3, exists)
+        found, _ = group.pop_longest_idle(redis.node.now_ms - 10, 3, exists)
         assert [number >> 64 for number in found] == [3 * turn - 2, 3 * turn - 1, 3 * turn]
         for number in found:
             group.assign(number, group.consumers[b"c1"], redis.node.now_ms, 2)
     assert len(looked) <= 49 * 4
+
+
+def test_group_called_streams_must_be_the_first_option(redis: Harness) -> None:
+    add_entries(redis, 1)
+    redis.run("XGROUP", "CREATE", "s", "streams", 0)
+    assert "GROUP as the first option" in redis.error("XREADGROUP", "COUNT", 1, "GROUP", "streams", "c", "STREAMS", "s", ">")
+    assert "s" in run_resp3(redis, "XREADGROUP", "GROUP", "streams", "streams", "COUNT", 1, "STREAMS", "s", ">")
+
+
+@pytest.mark.parametrize("front", [False, True], ids=["python", "native"])
+def test_blocked_claim_gets_an_entry_as_soon_as_it_is_idle(front: bool) -> None:
+    served = ServedNode(native=False, front=front)
+    reader = served.connect()
+    served.connect().execute("XADD s 1 f v", "XGROUP CREATE s g 0", "XREADGROUP GROUP g c STREAMS s >")
+    assert reader.execute("XREADGROUP GROUP g d CLAIM 100 BLOCK 0 STREAMS s >") == b""
+    served.now_ms += 100
+    served.harness.advance(100)
+    served.run_pending()
+    assert b"1-0" in reader.take()

@@ -8,9 +8,11 @@ from __future__ import annotations
 import pytest
 
 from hashslot.node.commands.streams import deletion
+from hashslot.node.commands.streams.references import TRIM_MARK
 from tests.support.harness import Harness
 from tests.support.oracle.command_metadata import get_declared_metadata
 from tests.support.oracle.streams import stream_to_python
+from tests.support.replicating import replicate
 from tests.support.streams import (
     add_entries,
     deliver_to_groups,
@@ -75,7 +77,7 @@ def test_xdelex_acked_waits_for_every_group(redis: Harness) -> None:
     deliver_to_groups(redis, "a", "b")
     redis.run("XGROUP", "CREATE", "s", "late", 0)
     redis.run("XACK", "s", "a", 1, 2)
-    assert redis.run("XDELEX", "s", "ACKED", "IDS", 3, 1, 2, 7) == [2, 2, 2]
+    assert redis.run("XDELEX", "s", "ACKED", "IDS", 3, 1, 2, 7) == [2, 2, -1]
     redis.run("XACK", "s", "b", 1, 2)
     assert redis.run("XDELEX", "s", "ACKED", "IDS", 1, 1) == [2], "it was not delivered to all"
     redis.run("XREADGROUP", "GROUP", "late", "c", "STREAMS", "s", ">")
@@ -94,7 +96,7 @@ def test_xdelex_acked_checks_groups_even_for_missing_entries(redis: Harness) -> 
     redis.run("XGROUP", "CREATE", "s", "h", "2-5")
     redis.run("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", ">")
     redis.run("XDEL", "s", "1-1")
-    assert redis.run("XDELEX", "s", "ACKED", "IDS", 3, "1-1", "2-2", "9-9") == [2, -1, 2]
+    assert redis.run("XDELEX", "s", "ACKED", "IDS", 3, "1-1", "2-2", "9-9") == [2, -1, -1]
     assert redis.run("XACKDEL", "s", "g", "ACKED", "IDS", 2, "1-1", "3-1") == [1, 2]
 
 
@@ -262,3 +264,21 @@ def test_lag_leaves_out_entries_that_were_removed_unread(redis: Harness, removal
     redis.run(*removal.split())
     (group,) = run_resp3(redis, "XINFO", "GROUPS", "s")
     assert (group["entries-read"], group["lag"]) == (1, lag)
+
+
+@pytest.mark.parametrize("trim", ["XTRIM s MAXLEN 0 ACKED", "XADD s ACKED MINID 9 6 f v; XTRIM s ACKED MAXLEN 0"])
+def test_trim_with_acked_keeps_the_lag_known_also_on_replicas(trim: str) -> None:
+    entries = "".join(f"XADD s {number} f v;" for number in range(1, 6))
+    primary, replica = replicate(
+        f"{entries} XGROUP CREATE s g 0; XREADGROUP GROUP g c COUNT 3 STREAMS s >; XACK s g 3; {trim}"
+    )
+    stream = get_test_stream(primary)
+    assert (3 << 64 in stream, stream.max_deleted_id) == (False, 0)
+    assert stream.compute_lag(stream.groups[b"g"]) == stream.length - 2
+    for request in (("XINFO", "STREAM", "s"), ("XINFO", "GROUPS", "s")):
+        assert replica.query(*request) == primary.query(*request)
+
+
+def test_xdel_of_a_client_is_never_taken_for_a_trim() -> None:
+    for redis in replicate(f"XADD s 2 f v; XDEL s 2 {TRIM_MARK.decode()}"):
+        assert get_test_stream(redis).max_deleted_id == 2 << 64

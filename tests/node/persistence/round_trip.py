@@ -113,22 +113,6 @@ def _copy_value(value: Any) -> Any:
     return dict(plain) if hasattr(plain, "items") else plain
 
 
-def drop_unpropagated(contents: Contents) -> Contents:
-    """Return `contents` without what only a snapshot has, in Redis too, because the commands do not propagate it.
-
-    Reading a consumer's history raises its delivery counts, and a claim that finds nothing creates its consumer.
-    """
-    result = dict(contents)
-    for name, (value, expiry_ms) in contents.items():
-        if value and value[0] == "stream":
-            groups = {
-                group: (last_id, read, [item[:2] for item in pending], {who: ids for who, ids in consumers.items() if ids})
-                for group, (last_id, read, pending, consumers) in value[1]["groups"].items()
-            }
-            result[name] = ("stream", {**value[1], "groups": groups}), expiry_ms
-    return result
-
-
 def drop_expired(contents: Contents) -> Contents:
     """Return `contents` without the keys and hash fields that have expired."""
     visible: Contents = {}
@@ -313,7 +297,7 @@ class RoundTrip:
                 expected.pop(name, None)
                 if serial <= self._copied_until[target]:
                     read.pop(name, None)
-        assert_same(where, drop_unpropagated(expected), drop_unpropagated(read))
+        assert_same(where, expected, read)
 
     def _read_copy(self, *, appendonly: bool) -> Contents:
         """Return the data of a node that has started from a copy of the primary's files."""

@@ -56,10 +56,10 @@ _HISTORY_DEPENDENT = {b"OBJECT", b"DUMP", b"HSCAN", b"SSCAN", b"~", b"ANY", b"-0
 def _is_comparable(template: Template) -> bool:
     """Return whether `template` has keys, and its effect is the same on every server.
 
-    Lexicographic ranges need equal scores. Reading a consumer's history raises delivery counts only on the primary.
+    Lexicographic ranges need equal scores.
     """
     has_keys = any(isinstance(word, str) and len(word) == 1 for word in template)
-    return has_keys and not ({"lex", "z"} <= {*template} or {b"XREADGROUP", "id"} <= {*template})
+    return has_keys and not {"lex", "z"} <= {*template}
 
 
 _BASE = {**request_templates.BY_KEY_KIND, "k": request_templates.GENERIC}

@@ -69,6 +69,7 @@ def ours() -> Iterator[ServerProcess]:
 
 @pytest.fixture(autouse=True)
 def emulate_bugs_of_redis_8_8(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Run ARLASTITEMS and XSETID as under `redis-version 8.8`, because no reference server has the fixes of Redis 8.12."""
-    for module in ("arrays.commands", "streams.last_id"):
+    """Run a few commands as under `redis-version 8.8`, because no reference server has the fixes of later releases."""
+    modules = "arrays.commands", "sorted_sets.set_operations", "streams.deletion", "streams.last_id", "streams.reading"
+    for module in modules:
         monkeypatch.setattr(f"hashslot.node.commands.{module}.get_client_version", lambda ctx: Version((8, 8)))

@@ -57,6 +57,9 @@ FIELDS = """
     HEXPIREAT h 1 FIELDS 2 a b
     HMGET h a b c d e
     HGETEX h PXAT 1 FIELDS 1 c
+    HSET twice a 1 b 2
+    HGETEX twice PXAT 9999999999999 FIELDS 2 a a
+    HGETEX twice PXAT 1 FIELDS 3 a x a
     HKEYS h
     HEXPIRE h 0 FIELDS 1 e
     EXISTS h

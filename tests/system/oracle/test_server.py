@@ -265,7 +265,7 @@ _SINCE_7_0 = {
     "client|getredir": "allow_busy",
     "client|id": "allow_busy",
     "client|no-evict": "allow_busy",
-    "client|reply": "allow_busy",
+    "client|reply": "allow_busy no_multi",
     "client|setname": "allow_busy",
     "memory|malloc-stats": "loading",
     "memory|purge": "loading",
@@ -291,7 +291,7 @@ def test_command_info_matches(redis70: ServerProcess) -> None:
             real, ours = theirs[command.name], describe_command(command)
             if command.name not in _OTHER_ARITY:
                 assert int(real[1].value) == ours[1], command.name
-            flags = {flag.value.decode() for flag in real[2].value} | {_SINCE_7_0.get(command.name, "")} - {""}
+            flags = {flag.value.decode() for flag in real[2].value} | {*_SINCE_7_0.get(command.name, "").split()}
             assert flags == set(ours[2]), command.name  # type: ignore[call-overload]
             assert [int(part.value) for part in real[3:6]] == ours[3:6], command.name
             assert {name.value.decode() for name in real[6].value} == set(ours[6]), command.name  # type: ignore[call-overload]

@@ -195,3 +195,27 @@ NACKED = """
 
 def test_xnack_replies_match(redis8: Oracle) -> None:
     check_replies(redis8, NACKED, mask_times)
+
+
+TRIMMED_WITH_ACKED = """
+    XADD s 1 a 1
+    XADD s 2 a 1
+    XADD s 3 a 1
+    XADD s 4 a 1
+    XADD s 5 a 1
+    XGROUP CREATE s g 0
+    XREADGROUP GROUP g c COUNT 3 STREAMS s >
+    XACK s g 3
+    XTRIM s MAXLEN 0 ACKED
+    XINFO STREAM s
+    XINFO GROUPS s
+    XACK s g 1
+    XADD s ACKED MINID 9 6 a 1
+    XREADGROUP GROUP g c COUNT 1 STREAMS s >
+    XINFO STREAM s
+    XINFO GROUPS s
+"""
+
+
+def test_counters_after_a_trim_with_acked_match(redis8: Oracle) -> None:
+    check_replies(redis8, TRIMMED_WITH_ACKED, mask_times)
