@@ -72,9 +72,8 @@ def find_kind(command: Command) -> str:
         return "list"
     if command.name.startswith("v"):
         return "vector"
-    return next(
-        kind for kind in (command.name.split(".")[0], re.split("[-_]", command.group)[0], "string") if kind in SETUPS
-    )
+    kind = command.name.split(".")[0] if "." in command.name else re.split("[-_]", command.group)[0]
+    return kind if kind in SETUPS else "string"
 
 
 def fill_lines(lines: str, key: bytes) -> list[Args]:

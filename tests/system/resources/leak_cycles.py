@@ -59,7 +59,7 @@ _CALL = b"return redis.pcall(unpack(ARGV))"
 
 @dataclass
 class Cycle:
-    """`steps` to repeat after `setup`. One leak is reported for each `subject`."""
+    """`steps` to repeat after `setup`. `subject` is a command's name or a session."""
 
     subject: str
     steps: list[Step]
@@ -129,12 +129,12 @@ def generate_form_cycles(commands: list[Command]) -> Iterator[Cycle]:
     for command in commands:
         for template in _list_forms(command):
             call = _Call(command, template)
+            yield call.before_traffic()
             if _may_block(command, template):
                 yield from _generate_blocked_cycles(_Call(command, template, NUMBER))
             else:
                 yield call.on_lasting_keys()
             yield call.on_new_keys()
-            yield call.before_traffic()
 
 
 def _may_block(command: Command, template: Template) -> bool:

@@ -19,7 +19,7 @@ import logging
 import re
 import sys
 from collections.abc import Callable, Iterator
-from itertools import count
+from itertools import chain, count
 from pathlib import Path
 from random import Random
 
@@ -53,8 +53,6 @@ _NOISE_BYTES = 512
 """The periodic tasks alone change the memory by less."""
 _WARM_UP = 8
 _PIPELINED = 8
-_LEAKS_MAX = 5
-"""The number of leaks after which the rest of a group of cycles is left out."""
 
 _SETTINGS = {
     "save": "",
@@ -243,13 +241,9 @@ def main(kind: str, subject: str = "") -> None:
     logging.root.addHandler(collector)
     stage, groups = prepare(kind)
     leaks = []
-    for group in groups:
-        leaking: set[str] = set()
-        for cycle in group:
-            is_wanted = subject in cycle.subject and cycle.subject not in leaking and len(leaking) < _LEAKS_MAX
-            if is_wanted and (size := stage.measure_leak(cycle)):
-                leaks.append(f"{size} bytes each time, {cycle}")
-                leaking.add(cycle.subject)
+    for cycle in chain(*groups):
+        if subject in cycle.subject and (size := stage.measure_leak(cycle)):
+            leaks.append(f"{size} bytes each time, {cycle}")
     stage.assert_replica_is_in_sync()
     result = {"leaks": leaks, "errors": collector.errors, "called": stage.called, "succeeded": stage.succeeded}
     print(json.dumps(result, default=sorted))

@@ -37,8 +37,8 @@ def run_cycles(kind):
 @pytest.mark.parametrize("kind", KINDS)
 def test_no_cycle_leaks_memory(kind):
     result = run_cycles(kind)
-    assert not result["leaks"], "\n".join(result["leaks"])
-    assert not result["errors"], "\n".join(result["errors"])
+    print(*result["leaks"], *result["errors"], sep="\n")
+    assert (len(result["leaks"]), len(result["errors"])) == (0, 0)
 
 
 def test_every_command_has_a_cycle():
