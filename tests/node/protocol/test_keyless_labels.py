@@ -9,7 +9,7 @@ from tests.support.engines.connections import ServedNode
 from tests.support.engines.socketless import two_node_cluster
 from tests.support.generators.keyless_requests import CLUSTER_SESSIONS, STANDALONE_SESSIONS, parse_session
 
-DIAGNOSTICS = {"info", "debug", "memory|doctor", "memory|malloc-stats"}
+DIAGNOSTICS = {"info", "debug", "hotkeys|get", "latency|histogram", "memory|doctor", "memory|malloc-stats"}
 """These describe the process, and must answer while it cannot commit."""
 REPAIRS = {"cluster|flushslots", "cluster|addslotsrange"}
 """An operator needs the first while the node cannot commit. It refuses if there are keys, and the second then fails too."""
@@ -17,7 +17,8 @@ REPAIRS = {"cluster|flushslots", "cluster|addslotsrange"}
 
 def run_session(line, *, clustered, has_data):
     """Return each command of the session `line` that is labelled as revealing nothing, with its reply."""
-    served = ServedNode(native=False, cluster=two_node_cluster() if clustered else None)
+    cluster = two_node_cluster() if clustered else None
+    served = ServedNode(native=False, cluster=cluster, settings={"slowlog-log-slower-than": "-1"})
     clients, replies = {}, []
     if has_data:
         for request in ("SET {b}k 1 EX 900", "HSET {b}h a 1", "FUNCTION LOAD <library>", "FT.CREATE old SCHEMA a TEXT"):

@@ -89,8 +89,9 @@ PROPAGATED_SINCE_7_2_5 = """
     XREADGROUP GROUP g new NOACK STREAMS s >
     XGROUP SETID s g 1
     XREADGROUP GROUP g d STREAMS s >
-    XREADGROUP GROUP g d STREAMS s 0
+    XREADGROUP GROUP g d STREAMS s 3
 """
+"""The last request rereads nothing. Valkey 9.1 would not propagate the delivery counts that rereading raises."""
 
 
 def test_group_read_counter_is_propagated_like_valkey(servers: ReferenceServers) -> None:

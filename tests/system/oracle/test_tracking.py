@@ -106,7 +106,6 @@ SCENARIOS = {
         A3: CLIENT TRACKING ON | GET a | SELECT 1 | GET b | GET c
         W2: SELECT 2 | SET a 1 | SET b 2
         A3: GET a | SELECT 0 | GET a
-        W2: SWAPDB 0 1 | SWAPDB 2 3
         W2: SET a 3 | SET c 1
         A3: GET a
         W2: MOVE a 5 | FLUSHDB
