@@ -121,7 +121,7 @@ class Stage:
         if client not in self._clients:
             self._clients[client] = ClientTransport(self._server)
         transport = self._clients[client]
-        if not transport.ended:
+        if data and not transport.ended:
             transport.protocol.data_received(data)
         self._server.fake_loop.run_pending()
         reply = transport.take()
@@ -212,7 +212,7 @@ def _fill_in(data: bytes, number: int) -> bytes:
 
 def prepare(kind: str) -> tuple[Stage, list[Iterator[Cycle]]]:
     """Return the stage for this `kind` of node, and its groups of cycles."""
-    stage = Stage(clustered=kind == "cluster", has_replica=kind != "standalone")
+    stage = Stage(clustered=kind == "cluster", has_replica=kind == "replica")
     commands = list_keyed_commands()
     writes = [command for command in commands if command.flags & Flag.WRITE]
     if kind == "standalone":
