@@ -366,8 +366,8 @@ cdef class Keyspace(KeyTables):
     cdef int queue_for_packing(self, bytes key) except -1:
         """Queue a key whose value is an object, so that it is packed again after other values have been unpacked."""
         if self.ring_count >= UNPACKED_MAX:
-            self.pack_oldest()
-            self.pack_oldest()
+            self.pack_oldest(key)
+            self.pack_oldest(key)
         if self.ring_count == self.ring_capacity:
             self.rebuild_ring()
         return self.ring_push(key)
@@ -375,8 +375,8 @@ cdef class Keyspace(KeyTables):
     cdef int rebuild_ring(self) except -1:
         """Replace the full ring with one that has each of its keys once, and room for as many again.
 
-        A key is queued each time that it is created. While the running request holds its value, none of those entries can
-        leave, so the ring would otherwise grow with each creation.
+        A key is queued each time that it is created, and its entries cannot leave while the running request holds its
+        value. Requests that hold several such keys would otherwise make the ring grow for ever.
         """
         cdef dict keys = {}
         for index in range(self.ring_count):
@@ -411,10 +411,15 @@ cdef class Keyspace(KeyTables):
         self.ring_count -= 1
         return key
 
-    cdef int pack_oldest(self) except -1:
-        """Pack the value that was queued first, or queue it again if it is still referenced."""
+    cdef int pack_oldest(self, bytes newest) except -1:
+        """Pack the value that was queued first, or queue it again if it is still referenced.
+
+        `newest` is the key that is about to be queued, or None. Its older entry is just dropped.
+        """
         cdef bytes key = self.ring_pop()
         Py_DECREF(key)
+        if key == newest:
+            return 0
         return self.ring_push(key) if self.pack_value(self.find(key)) == IS_REFERENCED else 0
 
     cdef int pack_value(self, uint64_t *bucket) except -1:
@@ -445,7 +450,7 @@ cdef class Keyspace(KeyTables):
     def pack_all(self):
         """Pack every value that can be packed. For tests and memory measurements."""
         for _ in range(self.ring_count):
-            self.pack_oldest()
+            self.pack_oldest(None)
 
     # Single keys -----------------------------------------------------------------------------------------------------------
 

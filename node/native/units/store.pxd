@@ -41,7 +41,7 @@ cdef class Keyspace(KeyTables):
     cdef void free_ring(self) noexcept
     cdef int ring_push(self, bytes key) except -1
     cdef bytes ring_pop(self)
-    cdef int pack_oldest(self) except -1
+    cdef int pack_oldest(self, bytes newest) except -1
     cdef int pack_value(self, uint64_t *bucket) except -1
     cdef inline uint64_t *find(self, bytes key) noexcept
     cdef int put(self, Table *table, bytes key, value, int64_t expire_at, bint keep_ttl) except -1
