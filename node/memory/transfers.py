@@ -68,7 +68,8 @@ class TransferMemory(AccountGroup):
 
         The next `count_bytes` subtracts them.
         """
-        self._freed.append(size)
+        if size:  # It is always 0 on the Python engine, which may never call `count_bytes`.
+            self._freed.append(size)
 
     def count_bytes(self) -> int:
         """Return the bytes now held by the buffers of snapshots and migrations, which are exempt from `maxmemory`."""

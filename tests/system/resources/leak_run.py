@@ -144,6 +144,7 @@ class Stage:
         while any(server.is_freeing() for server in self._servers):
             self.advance(1)
         self.send("other", encode_request([b"EVAL", b"collectgarbage()", b"0"]))
+        sys._clear_internal_caches()
         gc.collect()
         gc.freeze()  # Makes the next collection quick. A node freezes its survivors too.
         info = _mallinfo2()
@@ -192,7 +193,10 @@ class Stage:
         self._repeat(cycle, 0 if is_slow else _WARM_UP)
         after = self.measure()
         for times in (_PIPELINED, *WINDOWS) if is_slow else WINDOWS:
-            self._repeat(cycle, times)
+            for done in range(0, times, WINDOWS[0]):
+                if done:
+                    self.advance(100)  # At a steady rate, so that what waits for a periodic task stays bounded.
+                self._repeat(cycle, min(times, WINDOWS[0]))
             before, after = after, self.measure()
             leak = max(0, after - before - _NOISE_BYTES) // times
             if not leak:
