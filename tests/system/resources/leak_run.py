@@ -28,6 +28,7 @@ from hashslot.node.native.choice import prefer_native
 from hashslot.node.protocol.registry import Args, Flag
 from hashslot.node.protocol.resp import encode_request
 from hashslot.node.settings.config import Config
+from hashslot.node.text import numbers
 from tests.support.engines.socketless import ClientTransport, ReplicaTransport, SocketlessServer, two_node_cluster
 from tests.support.generators.keyless_requests import CLUSTER_SESSIONS, SLOW_SESSIONS, STANDALONE_SESSIONS
 from tests.support.seeds import FUZZ_SEED
@@ -44,10 +45,10 @@ from tests.system.resources.leak_cycles import (
     list_keyed_commands,
 )
 
-WINDOWS = (80, 160, 320, 640, 1280, 2560)
+WINDOWS = (80, 160, 320, 640, 1280, 2560, 5120)
 """A cycle leaks if memory grows by a byte or more per repetition in each of these numbers of repetitions, in a row.
 
-Whatever is bounded, such as a cache or a log, is full before the last.
+Whatever is bounded, such as a cache, a log or the timers of timeouts, is full before the last.
 """
 _NOISE_BYTES = 512
 """The periodic tasks alone change the memory by less."""
@@ -145,6 +146,7 @@ class Stage:
             self.advance(1)
         self.send("other", encode_request([b"EVAL", b"collectgarbage()", b"0"]))
         sys._clear_internal_caches()
+        numbers._format_digits.cache_clear()  # MEMORY STATS would fill it slowly, with ever other ratios.
         gc.collect()
         gc.freeze()  # Makes the next collection quick. A node freezes its survivors too.
         info = _mallinfo2()
