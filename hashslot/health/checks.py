@@ -25,6 +25,7 @@ MAX_RANGES_SHOWN = 8
 AOF_ERROR = "cannot write its append-only file, so its shard refuses writes or lacks a durable copy"
 """Follows the name of a node."""
 _WRITE_ERROR_ADVICE = {
+    "CLUSTERDOWN": "it cannot commit an earlier write: check its connections to its replicas and to the other primaries",
     "MISCONF": "it cannot write its files: see its log for the cause, such as a full disk",
     "NOREPLICAS": "start or add replicas, or lower min-sync-replicas or min-replicas-to-write with CONFIG SET on each node",
     "OOM": "it is out of memory: delete keys, raise maxmemory, or move slots to other primaries",

@@ -85,7 +85,6 @@ _SCRIPT_ORDER = (_STALE, _REPLICA, _SAVE_FAILED, _AOF_FAILED, _TOO_FEW_REPLICAS,
 _ERRORS = {
     _OUT_OF_MEMORY: errors.OUT_OF_MEMORY,
     _SAVE_FAILED: errors.SAVE_FAILED,
-    _TOO_FEW_REPLICAS: errors.NO_REPLICAS,
     _REPLICA: errors.READ_ONLY,
     _STALE: errors.MASTER_DOWN,
     _LOADING: errors.LOADING,
@@ -148,6 +147,8 @@ class Admission:
         """Return the error text for a command that the node's `state` forbids."""
         if state == _AOF_FAILED:
             return self._node.aof.write_error
+        if state == _TOO_FEW_REPLICAS:
+            return self._node.replication.too_few_replicas_error
         if state == _OFFSET_FROZEN and self._node.cluster is not None and self._node.cluster.is_abstaining:
             return _CONFIG_UNSAVED
         if state == _BUSY:

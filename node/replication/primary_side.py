@@ -587,5 +587,6 @@ class PrimarySide(PrimarySideFields):
             and self.count_good_replicas(self._core.io.monotonic_ms()) < needed
         )
         synchronous = self._replication.synchronous
-        too_few = too_few or (synchronous is not None and synchronous.refuses_writes)
+        if synchronous is not None:
+            too_few = too_few or synchronous.has_too_few_replicas or synchronous.is_commit_overdue
         self._core.flags.set(SlowPathFlags.TOO_FEW_REPLICAS, too_few)

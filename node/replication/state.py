@@ -22,7 +22,7 @@ from hashslot.node.native.shared_fields import ReplicationFields
 from hashslot.node.persistence.options import RDB_VERSION
 from hashslot.node.persistence.rdb import build_aux_fields
 from hashslot.node.persistence.snapshot import IncrementalSnapshot
-from hashslot.node.protocol import resp
+from hashslot.node.protocol import errors, resp
 from hashslot.node.replication.backlog import Backlog
 from hashslot.node.replication.commit_notices import CommitNotices
 from hashslot.node.replication.compatibility import (
@@ -510,6 +510,12 @@ class Replication(ReplicationFields):
         """Return whether this node's stream includes all that a replica has which sends PSYNC `replid` `offset`."""
         last_offset = self.offset + 1 if replid == self.id.encode() else self.second_offset
         return self.shares_history(replid) and offset <= last_offset
+
+    @property
+    def too_few_replicas_error(self) -> str:
+        """The error for a write in the state TOO_FEW_REPLICAS. CLUSTERDOWN makes a client look for a new primary."""
+        is_overdue = self.synchronous is not None and self.synchronous.is_commit_overdue
+        return errors.COMMIT_OVERDUE if is_overdue else errors.NO_REPLICAS
 
     def find_shared_offset(self, replid: bytes) -> int:
         """Return the offset up to which this node's stream is known to equal the one with the replication ID `replid`."""

@@ -101,9 +101,9 @@ class SynchronousReplication(SynchronousFields):
         return self.late_commits.stage is not CommitStage.PROMPT
 
     @property
-    def refuses_writes(self) -> bool:
-        """Whether writes get NOREPLICAS: because of `min-sync-replicas`, or because a commit is overdue."""
-        return self.has_too_few_replicas or self.late_commits.stage is CommitStage.OVERDUE
+    def is_commit_overdue(self) -> bool:
+        """Whether this primary refuses writes, because its in-sync set has yet to confirm an earlier one."""
+        return self.late_commits.stage is CommitStage.OVERDUE and not self.has_too_few_replicas
 
     def _apply_commit_stage(self, stage: CommitStage) -> None:
         """Let writes run, wait or fail, as `stage` says."""

@@ -457,6 +457,8 @@ def hgetex(ctx: Context, args: Args) -> Reply:
     deletes = options.expires_at_ms is not None and ctx.is_already_expired(options.expires_at_ms)
     replies = _read_fields_once(hash_value, fields) if deletes else [hash_value.get(field) for field in fields]
     existing = [field for field in dict.fromkeys(fields) if field in hash_value]
+    if deletes:
+        ctx.hand_out()
     if options.expires_at_ms is not None:
         hash_value.is_hashtable(ctx.config)
         _expire_fields(ctx, key, hash_value, existing, options.expires_at_ms)

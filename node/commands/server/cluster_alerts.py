@@ -32,7 +32,9 @@ def _find_write_refusal(node: Node) -> str:
         return "OOM"
     if node.flags.mask & (SlowPathFlags.SAVE_FAILED | SlowPathFlags.AOF_FAILED) or node.cluster.is_abstaining:
         return "MISCONF"
-    return "NOREPLICAS" if node.flags.mask & SlowPathFlags.TOO_FEW_REPLICAS else ""
+    if node.flags.mask & SlowPathFlags.TOO_FEW_REPLICAS:
+        return node.replication.too_few_replicas_error.split()[0]
+    return ""
 
 
 def _list_unknown_replicas(node: Node) -> list[str]:

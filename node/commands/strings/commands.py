@@ -484,6 +484,7 @@ def getex(ctx: Context, args: Args) -> Reply:
         expires_at_ms = parse_expiry_ms(options.unit, options.amount, ctx.now_ms, "getex")
         if ctx.is_already_expired(expires_at_ms):
             _delete_for_past_expiry(ctx, key)
+            ctx.hand_out()
         else:
             ctx.set_expiry(key, expires_at_ms)
             ctx.modified("expire", key)

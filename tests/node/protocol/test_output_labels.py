@@ -96,12 +96,12 @@ def test_exec_gets_uncommitted_only_if_the_transaction_writes(served, command, e
 
 
 def test_woken_client_gets_uncommitted_only_if_it_has_written(served):
-    reader, popper = served.connect(), served.connect()
+    reader, mover = served.connect(), served.connect()
     reader.execute("XREAD BLOCK 0 STREAMS s $")
-    popper.execute("BLPOP q 0")
+    mover.execute("BLMOVE q q LEFT RIGHT 0")
     served.connect().execute("XADD s * f v", "RPUSH q x")
     give_up(served)
-    assert (reader.take(), popper.take()) == (UNCONFIRMED_READ, UNCOMMITTED)
+    assert (reader.take(), mover.take()) == (UNCONFIRMED_READ, UNCOMMITTED)
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ REMOVALS = (
     "LPOP l", "RPOP l 2", "BLPOP l 0", "BRPOP l 0", "LMPOP 1 l LEFT", "BLMPOP 0 1 l LEFT",
     "SPOP s", "SPOP s 9", "ZPOPMIN z", "ZPOPMAX z 2", "BZPOPMIN z 0", "BZPOPMAX z 0",
     "ZMPOP 1 z MIN", "BZMPOP 0 1 z MIN", "GETDEL k", "GETSET k 2", "SET k 2 GET",
-    "HGETDEL h FIELDS 1 f", "JSON.ARRPOP j",
+    "HGETDEL h FIELDS 1 f", "JSON.ARRPOP j", "GETEX k PXAT 1", "HGETEX h PXAT 1 FIELDS 1 f",
 )  # fmt: skip
 KEEPING_THE_DATA = {
     "rename", "renamenx", "migrate", "lmove", "blmove", "lmovem", "blmovem", "rpoplpush", "brpoplpush", "smove",
@@ -60,8 +60,8 @@ def test_writes_wait_and_then_fail_without_running_while_a_commit_is_late(shards
     shards.advance(1500)
     second = shards.send(ME, f"INCR {KEY}")
     shards.advance(REDIS_PY_TIMEOUT_MS - 2000)
-    assert first.replies[0].startswith("-UNCOMMITTED") and second.replies[0].startswith("-NOREPLICAS")
-    assert shards.time_request(ME, f"INCR {KEY}")[0].startswith("-NOREPLICAS")
+    assert first.replies[0].startswith("-UNCOMMITTED") and second.replies[0].startswith("-CLUSTERDOWN")
+    assert shards.time_request(ME, f"INCR {KEY}")[0].startswith("-CLUSTERDOWN")
     resume(shards, B, C, D, E)
     shards.advance(300)
     assert shards.pipeline(ME, f"INCR {KEY}") == [3]

@@ -30,11 +30,10 @@ def test_time_drops_a_reply_and_never_sends_it():
     replies = HeldReplies()
     replies.set_committed(0)
     ended = hold(replies, 5, 9)
-    for committed in (0, 0, 5, 5, 5):
-        replies.set_committed(committed)
-        replies.tick(ticks_max=3)
-    assert ended == [(5, True)], "progress restarts the count"
-    replies.tick(ticks_max=3)
+    replies.set_committed(5)
+    replies.give_up(before_ns=0)
+    assert ended == [(5, True)], "the wait has not begun before that time"
+    replies.give_up(before_ns=1)
     assert ended == [(5, True), (9, False)]
 
 
