@@ -173,8 +173,10 @@ class SequenceRunner:
 
         A lexicographic range over differing scores depends on the encoding. redis-server 7.0 lets XSETID set a stream's
         last ID below a deleted one. Valkey has no upper limit on the expiry time of hash fields, and some of its commands
-        take any argument in place of FIELDS.
+        take any argument in place of FIELDS. Its LSET takes the highest index for the last element.
         """
+        if self._oracle.kind == "valkey" and request[0] == "LSET":
+            return str(2**63 - 1) in request[2:3]
         if self._oracle.kind == "valkey" and request[0] in _IGNORE_FIELDS_KEYWORD and len(request) > 4:
             return encode_argument(request[2]).upper() != b"FIELDS"
         if str(request[0]) in ("HEXPIREAT", "HPEXPIREAT", "HSETEX", "HGETEX") and _LATEST in request:
@@ -264,9 +266,10 @@ def _match_reply_texts(names: str, theirs_has: str, ours_has: str) -> Difference
     return matches
 
 
-def _is_empty_cursor_refused(request: Request, theirs: ReplyTree, ours: ReplyTree) -> bool:
-    """Return whether the other server has refused an empty cursor, which hashslot and Redis 7.0 read as 0."""
-    return request[0] in ("ZSCAN", "SSCAN", "HSCAN") and "invalid cursor" in repr(theirs) and request[2] in ("", b"")
+def _is_odd_cursor_refused(request: Request, theirs: ReplyTree, ours: ReplyTree) -> bool:
+    """Return whether the other server has refused an empty cursor or -1, which hashslot and Redis 7.0 accept."""
+    is_odd = request[0] in ("ZSCAN", "SSCAN", "HSCAN") and request[2:] and request[2] in ("", b"", "-1", b"-1")
+    return bool(is_odd) and "invalid cursor" in repr(theirs)
 
 
 def _match_any_errors(names: str) -> DifferenceMatcher:
@@ -306,10 +309,10 @@ KNOWN_DIFFERENCES: dict[str, list[DifferenceMatcher]] = {
         _match_reply_texts("SORT SORT_RO", "", "x00"),
         _match_reply_texts("GEOPOS", "179.99", "'180'"),  # converting an infinite score to a position is undefined in C
         _match_reply_texts("ZSCAN SSCAN HSCAN", "invalid cursor", "'0'"),
-        _is_empty_cursor_refused,
+        _is_odd_cursor_refused,
     ],
     "redis8": [
-        _is_empty_cursor_refused,
+        _is_odd_cursor_refused,
         # Like Valkey, we accept a start without an end.
         lambda request, theirs, ours: request[0] == "BITCOUNT" and len(request) == 3 and "not an integer" not in repr(ours),
         _match_reply_texts("XREAD XREADGROUP", "an ID, '+', or '$'", "an ID or '$'"),
