@@ -38,8 +38,13 @@ class NodeHostState:
         return self._replication.history
 
     def get_stored_offset(self) -> int:
-        """Return the offset up to which the AOF is as durable as `appendfsync` requires."""
-        return self._replication.held_replies.tracker.limits[ReplyPolicy.ON_DISK]
+        """Return the offset up to which the AOF is as durable as `appendfsync` requires.
+
+        The limit of the held replies knows nothing of pending bytes, nor of those that follow the last save before an exit.
+        """
+        replication = self._replication
+        recorded_offset = 0 if self._flags.is_exiting else replication.offset - sum(map(len, replication.pending))
+        return min(recorded_offset, replication.held_replies.tracker.limits[ReplyPolicy.ON_DISK])
 
     def is_offset_comparable(self) -> bool:
         """Return whether the replication offset reflects how much data the node has."""
