@@ -465,6 +465,7 @@ class ClusterCore:
             self.settings.node_timeout_ms,
             self.lease.longer_ms,
             voter_list_number,
+            self.sync.durable_offset,
         )
         if state != self._header_cache_key:
             self._header_cache_key = state
@@ -485,5 +486,6 @@ class ClusterCore:
                 timeout_ms=self.settings.node_timeout_ms,
                 honoured_lease_ms=self.honoured_lease_ms,
                 voter_list_number=voter_list_number,
+                durable_offset=self.sync.durable_offset,
             )
         return self._cached_header

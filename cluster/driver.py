@@ -14,6 +14,7 @@ from hashslot.cluster.events import Effect, Event
 from hashslot.cluster.failover.failover_state import ReplicationLinkState
 from hashslot.cluster.failover.lease import SUSPEND_THRESHOLD_MS
 from hashslot.cluster.machine import ClusterMachine
+from hashslot.cluster.synchronous import positions
 
 Transition = Callable[[int], Sequence[Effect]]
 """A call of a method of the state machine or of its `operations`. It takes the time, and returns the effects."""
@@ -87,6 +88,7 @@ class ClusterDriver:
         if machine.sync.is_in_use:
             machine.is_holding_replies = self._host.is_holding_replies()
             machine.sync.stored_offset = self._host.get_stored_offset()
+            positions.advance_own_offset(machine)
 
     # Ticks ------------------------------------------------------------------------------------------------------------
 

@@ -10,10 +10,10 @@ from collections.abc import Callable, Collection, Sequence
 
 from msgspec.structs import replace
 
-from hashslot.cluster import abstention, epochs, health, idle, outages, roles, routine
+from hashslot.cluster import abstention, epochs, health, idle, outages, publishing, roles, routine
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.discarded_keys import KeyCustody
-from hashslot.cluster.events import DeliverPublish, Effect, Event, MessageReceived, SendLightMessages, Tick
+from hashslot.cluster.events import DeliverPublish, Effect, Event, MessageReceived, Tick
 from hashslot.cluster.failover import (
     challenges,
     copies,
@@ -39,7 +39,7 @@ from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.slotmap import ALL_SLOTS
 from hashslot.cluster.startup import inquiry, restoring, saving
 from hashslot.cluster.startup.saved_state import SavedState
-from hashslot.cluster.synchronous import in_sync_set, inheritance, replica_lag, sync_epochs, sync_waits
+from hashslot.cluster.synchronous import in_sync_set, inheritance, positions, replica_lag, sync_epochs, sync_waits
 from hashslot.cluster.synchronous.sync_state import INCOMPLETE_STORAGE
 from hashslot.cluster.views import BusCounters, ClusterView, NodeView
 from hashslot.cluster.voters import voter_list, voter_rounds
@@ -51,7 +51,7 @@ from hashslot.gossip.handover_status import HandoverStatus
 from hashslot.gossip.ids import Address, NodeId, RandomSource, ShardId, random_id
 from hashslot.gossip.inquiry_status import InquiryStatus
 from hashslot.gossip.machine import Gossip
-from hashslot.gossip.members import HANDSHAKE, LIGHT_HEADER, MYSELF, PRIMARY, BusLink, Member
+from hashslot.gossip.members import MYSELF, PRIMARY, BusLink, Member
 from hashslot.gossip.messages import (
     BusHeader,
     ChannelMessage,
@@ -510,6 +510,13 @@ class ClusterMachine(ClusterCore):
         self.outbox.mark_changed(update_state=False)
         return self._finish_step(now_ms)
 
+    def on_stopping(self, now_ms: int) -> list[Effect]:
+        """Announce this node's last position, and save those of the others, before an orderly stop. Return the effects."""
+        if self.sync.positions:
+            self.sync.must_announce = True
+            self.outbox.mark_changed(update_state=False)
+        return self._finish_step(now_ms)
+
     def on_saved(self) -> None:
         """Record that the effect `Persist` has succeeded. If this node was abstaining, a tick must follow."""
         abstention.on_saved(self)
@@ -560,36 +567,20 @@ class ClusterMachine(ClusterCore):
 
     def publish(self, messages: list[ChannelMessage], sharded: bool) -> list[Effect]:
         """Forward published `messages` to all other nodes, or only to this shard if `sharded`. Return the effects."""
-        light_links, full_links = self.list_publish_links(sharded)
-        full = [Publish(self.build_header(), *message, sharded) for message in messages] if full_links else []
-        for link in full_links:
-            for message in full:
-                self.outbox.send(link, message)
-        if light_links:
-            self.outbox.put(SendLightMessages(light_links, messages, sharded))
+        publishing.forward_messages(self, messages, sharded)
         return self.outbox.finish()
 
     def list_publish_links(self, sharded: bool) -> tuple[list[LinkId], list[LinkId]]:
         """Return the links on which `publish` sends messages with a light header, and those that need a full one."""
-        receivers = self.gossip.members.all_members
-        if sharded:
-            # Just after a failover, a replica may still be listed under the old primary. Redis 7.0 has no shard IDs.
-            primary = self.shard_primary(self.myself)
-            shard_id = self.myself.shard_id
-            receivers = [each for each in receivers if each.shard_id == shard_id or primary in (each, each.primary)]
-        light_links, full_links = list[LinkId](), list[LinkId]()
-        for member in receivers:
-            if member.link is not None and not member.flags & (HANDSHAKE | MYSELF):
-                # A light header has no sender field, so the link must already have carried a full header.
-                (light_links if member.flags & LIGHT_HEADER and member.link.opened else full_links).append(member.link.id)
-        return light_links, full_links
+        return publishing.list_links(self, sharded)
 
     # Callbacks from the gossip layer (`gossip.interfaces.ClusterLayer`) -----------------------------------------------
 
-    def build_sync_status(self, receiver: Member) -> SyncStatus | None:
+    def build_sync_status(self, receiver: Member, *, with_reminder: bool) -> SyncStatus | None:
         """Return this node's synchronous replication status, to include in a ping to `receiver`.
 
-        Returns None if synchronous replication is not in use, or `receiver` is not a hashslot node.
+        Returns None if synchronous replication is not in use, or `receiver` is not a hashslot node. `with_reminder` adds the
+        last position that `receiver` has announced.
         """
         if not self.sync.is_in_use or not receiver.is_hashslot:
             return None
@@ -597,6 +588,8 @@ class ClusterMachine(ClusterCore):
         stalled = isolated_primary.find_stalled_primary(receiver)
         with_voters = voter_list.may_lack_list(self, receiver)
         status = sync_epochs.build_status(self, with_records=with_records, with_voters=with_voters, stalled_primary=stalled)
+        if with_reminder:
+            status = replace(status, reminder=self.sync.positions.get(receiver.id))
         return status if receiver.primary is self.myself else replace(status, committed=0)  # Then heartbeats repeat.
 
     def build_copy_status(self, receiver: Member | None) -> CopyStatus | None:
@@ -622,6 +615,7 @@ class ClusterMachine(ClusterCore):
 
         This answers its requests for a sync epoch or a new voter list, and counts its votes on this node's own requests.
         """
+        positions.remember(self, sender, header, status)
         voter_rounds.on_status(self, sender, status, now_ms)
         sync_epochs.on_status(self, sender, status, header.primary is None, now_ms)
         if sender is self.myself.primary and header.cluster_ok and status.stage is SyncStage.ACTIVE:
@@ -735,6 +729,7 @@ class ClusterMachine(ClusterCore):
         self.assign_slots(self.slotmap.bits(member.id), None)
         self.slotmap.close_slots_with(member.id)
         self.votes.pop(member.id, None)
+        self.sync.positions.pop(member.id, None)
         if not member.in_handshake:
             voter_list.abandon_forgotten_shard(self, member)
         if len(self.members) == 2 and not member.in_handshake:  # The numbers would mean nothing in another cluster.

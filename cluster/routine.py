@@ -17,7 +17,7 @@ from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Effect, MessageReceived, SendMessage
 from hashslot.cluster.failover import lease, write_confirmation
 from hashslot.cluster.ownership import claims
-from hashslot.cluster.synchronous import in_sync_set, replica_lag
+from hashslot.cluster.synchronous import in_sync_set, positions, replica_lag
 from hashslot.gossip import cron, heartbeats
 from hashslot.gossip.events import LinkId
 from hashslot.gossip.gossip_section import has_changed_extensions
@@ -73,7 +73,7 @@ def _with_committed_offset(extensions: Extensions, committed: int) -> Extensions
 
 
 def _is_repeated_heartbeat(ping: Ping, known: Ping) -> bool:
-    """Return whether `ping` equals `known`, apart from its replication offset and its committed offset."""
+    """Return whether `ping` equals `known`, apart from its replication offsets and its committed offset."""
     status = ping.extensions.sync
     if status is not None and ping.extensions is not known.extensions:
         known = replace(known, extensions=_with_committed_offset(known.extensions, status.committed))
@@ -176,9 +176,11 @@ class Routine:
             sender.offset = ping.header.offset
             sender.pong_received_ms = sender.data_received_ms = sender.offset_updated_ms = now_ms
             sender.ping_sent_ms = 0
-            if ping.extensions.sync is not None and sender is core.myself.primary:
-                sender.sync = ping.extensions.sync
-                in_sync_set.on_primary_status(core, sender.sync)
+            if (status := ping.extensions.sync) is not None:
+                positions.remember(core, sender, ping.header, status)
+                if sender is core.myself.primary:
+                    sender.sync = status
+                    in_sync_set.on_primary_status(core, status)
             effects = []
         else:
             return None
@@ -199,8 +201,8 @@ class Routine:
         """Count a heartbeat of the type `kind`, and return the effect that sends it on `link`."""
         core = self._core
         counts = self._outbox.sent
-        if core.offset != self._offset:
-            self._header = replace(self._header, offset=core.advertised_offset)
+        if core.offset != self._offset or core.sync.durable_offset != self._header.durable_offset:
+            self._header = replace(self._header, offset=core.advertised_offset, durable_offset=core.sync.durable_offset)
             self._offset = core.offset
         ping = self._sent.get(link.id)
         extensions = self._gossip.build_extensions(link, now_ms) if ping is None else ping.extensions

@@ -53,8 +53,8 @@ MAX_PING_BYTES = HEADER_BYTES + 0xFFFF * GOSSIP_ENTRY_BYTES + MAX_EXTENSIONS * 6
 MAX_FRAME_BYTES = 512 * 1024 * 1024 + 1024 * 1024
 """The largest frame accepted: a PUBLISH whose payload has the default `proto-max-bulk-len`."""
 
-_HEADER = Struct(">4sIHHHHQQQ40s2048s40s46sH18xIIIHHHBB2x")
-"""hashslot's three additional numbers are at the end of the 30 reserved bytes."""
+_HEADER = Struct(">4sIHHHHQQQ40s2048s40s46sH10xQIIIHHHBB2x")
+"""hashslot's four additional numbers are at the end of the 30 reserved bytes."""
 _MAX_ADDITIONAL_NUMBER = 2**32 - 1
 _LIGHT_HEADER = Struct(">4sIH2xH2x")
 _LENGTH = Struct(">4sI")
@@ -65,8 +65,11 @@ _PUBLISH = Struct(">II")
 _LIGHT_PUBLISH = Struct(">4sIH2xH2xII")
 _MODULE = Struct(">QIB")
 
+_OFFSET = Struct(">Q")
 _OFFSET_START, _OFFSET_END = 32, 40
 """The position of the replication offset in the header."""
+_DURABLE_START, _DURABLE_END = 2226, 2234
+"""That of the durable offset."""
 _NO_ID = bytes(ID_LENGTH)
 _LIGHT_KINDS = tuple(int(kind) | LIGHT_TYPE_FLAG for kind in PUBLISH_TYPES)
 _SHARDED_TYPE_BYTE = bytes([MessageType.PUBLISHSHARD])
@@ -143,6 +146,7 @@ def decode(frame: bytes) -> Message:
         primary,
         ip,
         extensions,
+        durable_offset,
         timeout_ms,
         honoured_lease_ms,
         voter_list_number,
@@ -153,7 +157,7 @@ def decode(frame: bytes) -> Message:
         flag_bits,
     ) = _HEADER.unpack_from(frame)
     if not flag_bits & _IS_HASHSLOT:
-        timeout_ms = honoured_lease_ms = voter_list_number = 0
+        durable_offset = timeout_ms = honoured_lease_ms = voter_list_number = 0
     header = BusHeader(
         decode_id(sender),
         port,
@@ -171,8 +175,17 @@ def decode(frame: bytes) -> Message:
         timeout_ms,
         honoured_lease_ms,
         voter_list_number,
+        durable_offset,
     )
     return decode_body(header, frame, kind, count, extensions)
+
+
+def _replace_offsets(frame: bytes, offset: int, durable_offset: int) -> bytes:
+    """Return `frame` with these two offsets in its header."""
+    between = frame[_OFFSET_END:_DURABLE_START]
+    return b"".join(
+        (frame[:_OFFSET_START], _OFFSET.pack(offset), between, _OFFSET.pack(durable_offset), frame[_DURABLE_END:])
+    )
 
 
 class LinkDecoder:
@@ -198,21 +211,23 @@ class LinkDecoder:
     def recognize(self, data: bytes) -> Ping | None:
         """Return the ping in `data` without a full decode if it repeats the remembered ping, and otherwise None.
 
-        A repetition may differ only in its replication offset.
+        A repetition may differ only in its replication offsets.
         """
         known, ping = self._frame, self._ping
         if ping is None or len(data) != len(known):
             return None
         if data != known:
-            if not data.startswith(known[:_OFFSET_START]) or not data.endswith(known[_OFFSET_END:]):
+            (offset,) = _OFFSET.unpack_from(data, _OFFSET_START)
+            (durable_offset,) = _OFFSET.unpack_from(data, _DURABLE_START) if ping.header.durable_offset else (0,)
+            if data != _replace_offsets(known, offset, durable_offset):
                 return None
-            header = replace(ping.header, offset=int.from_bytes(data[_OFFSET_START:_OFFSET_END], "big"))
+            header = replace(ping.header, offset=offset, durable_offset=durable_offset)
             self._frame, self._ping = data, replace(ping, header=header)
         return self._ping
 
 
 class LinkEncoder:
-    """Encodes the heartbeats of one link, which usually differ at most in their replication offset."""
+    """Encodes the heartbeats of one link, which usually differ at most in their replication offsets."""
 
     __slots__ = ("_frame", "_ping")
 
@@ -222,12 +237,11 @@ class LinkEncoder:
         self._ping: Ping | None = None
 
     def encode(self, ping: Ping) -> bytes:
-        """Encode `ping`, reusing the previous frame if at most the replication offset has changed."""
+        """Encode `ping`, reusing the previous frame if at most the replication offsets have changed."""
         if ping is self._ping:
             return self._frame
         if self._ping is not None and is_repeated_ping(ping, self._ping):
-            offset = ping.header.offset.to_bytes(_OFFSET_END - _OFFSET_START, "big")
-            frame = self._frame[:_OFFSET_START] + offset + self._frame[_OFFSET_END:]
+            frame = _replace_offsets(self._frame, ping.header.offset, ping.header.durable_offset)
         else:
             frame = encode(ping)
         self._frame, self._ping = frame, ping
@@ -486,6 +500,7 @@ def _encode_with_header(header: BusHeader, kind: MessageType, body: bytes, count
             _NO_ID if header.primary is None else encode_id(header.primary),
             encode_ip(header.ip),
             extensions,
+            header.durable_offset,
             min(header.timeout_ms, _MAX_ADDITIONAL_NUMBER),
             min(header.honoured_lease_ms, _MAX_ADDITIONAL_NUMBER),
             min(header.voter_list_number, _MAX_ADDITIONAL_NUMBER),

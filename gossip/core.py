@@ -238,7 +238,8 @@ class GossipCore:
         extensions = NO_EXTENSIONS
         if link.supports_extensions or (receiver is not None and receiver.flags & EXTENSIONS):
             extensions = build_own_extensions(self.members, link, now_ms)
-        if receiver is not None and (status := self.cluster.build_sync_status(receiver)) is not None:
+        with_reminder = not link.peer_announces_position
+        if receiver is not None and (status := self.cluster.build_sync_status(receiver, with_reminder=with_reminder)):
             extensions = replace(build_own_extensions(self.members, link, now_ms), sync=status)
         if link.peer_digest is not None:
             # The receiver trusts only a link that it has opened, so no records are sent on the others.

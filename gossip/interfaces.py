@@ -25,7 +25,7 @@ class ClusterLayer(Protocol):
     def build_copy_status(self, receiver: Member | None) -> CopyStatus | None:
         """Return the description of this node's copy of its shard's data, or None if its pings have none."""
 
-    def build_sync_status(self, receiver: Member) -> SyncStatus | None:
+    def build_sync_status(self, receiver: Member, *, with_reminder: bool) -> SyncStatus | None:
         """Return this node's synchronous replication status for a ping to `receiver`, or None if the ping needs none."""
 
     def on_verified_shard(self, primary: Member, header: BusHeader, shard_id: ShardId, now_ms: int) -> None:

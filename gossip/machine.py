@@ -165,6 +165,7 @@ class Gossip(GossipCore):
             sender = self._identify_sender(link, message.header, now_ms)
         if isinstance(message, Ping) and int(message.header.message_flags) & _NUMBERED_FLAG:
             link.peer_digest = message.extensions.handovers.digest
+            link.peer_announces_position = message.header.durable_offset > 0
         treatment = TREATMENTS[link.state][type(message)]
         if treatment is Treatment.TRUST:
             assert not link.is_inbound, "only messages on a link that this node opened are trusted"

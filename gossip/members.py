@@ -96,6 +96,8 @@ class BusLink(Struct, eq=False):
     without its client address would make the peer send clients to its internal one."""
     peer_digest: int | None = None
     """The digest of the handover numbers in the last ping on this link. None unless the peer has such numbers."""
+    peer_announces_position: bool = False
+    """The last ping on this link had a durable offset. If not, its sender may have restarted and needs a reminder."""
     named_sender: NodeId | None = None
     """The node that the last full header named, while the link had no member."""
 

@@ -144,6 +144,8 @@ class BusHeader(Struct, frozen=True):
     """The longest lease that the sender waits out before it votes (`cluster/failover/lease_lengths.py`)."""
     voter_list_number: int = 0
     """The number of the sender's list of voters (`cluster/voters/`)."""
+    durable_offset: int = 0
+    """An offset that the sender's files have (`cluster/synchronous/positions.py`), or 0 if it announces none."""
 
 
 class GossipEntry(NamedTuple):
@@ -194,7 +196,9 @@ class Ping(Struct, frozen=True):
 
 def is_repeated_header(header: BusHeader, known: BusHeader) -> bool:
     """Return whether `header` equals `known`. Any two nonzero replication offsets count as equal."""
-    return (replace(header, offset=known.offset) if header.offset and known.offset else header) == known
+    if bool(header.offset) != bool(known.offset) or bool(header.durable_offset) != bool(known.durable_offset):
+        return False
+    return replace(header, offset=known.offset, durable_offset=known.durable_offset) == known
 
 
 def is_repeated_ping(ping: Ping, known: Ping) -> bool:

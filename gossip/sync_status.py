@@ -63,6 +63,15 @@ class ShardRecord(Struct, frozen=True, array_like=True):
         return ShardRecord(self.shard, latest.accepted, promised, latest.inherited)
 
 
+class Position(Struct, frozen=True, array_like=True, order=True):
+    """How far a node's files reached, by its own announcement (`cluster/synchronous/positions.py`)."""
+
+    shard: str
+    epoch: _Number
+    """The sync epoch that the node held."""
+    offset: _Number
+
+
 class VoterList(Struct, frozen=True, array_like=True):
     """The shards over which majorities are counted (`cluster/voters/`). Without any, the owners of slots are."""
 
@@ -135,6 +144,8 @@ class SyncStatus(Struct, frozen=True, array_like=True):
     """It cannot write its AOF or its nodes.conf."""
     is_abstaining: bool = False
     """It cannot write its nodes.conf, and so cannot vote (`cluster/abstention.py`)."""
+    reminder: Position | None = None
+    """The last position that the receiver has announced, if it announces none now."""
 
     def differs_from(self, other: SyncStatus | None) -> bool:
         """Return whether this status differs from the sender's previous one, `other`, in a way that needs handling.

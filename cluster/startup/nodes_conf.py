@@ -27,7 +27,7 @@ from hashslot.gossip.handover_status import MAX_NUMBER, Record, sort_records
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, ClientAddress, NodeId, ShardId, is_id
 from hashslot.gossip.members import HANDSHAKE, MYSELF
 from hashslot.gossip.messages import SLOT_COUNT, NodeFlag
-from hashslot.gossip.sync_status import NO_BALLOT, NO_VOTER_LIST, Ballot, ShardRecord, VoterList, are_valid_voters
+from hashslot.gossip.sync_status import NO_BALLOT, NO_VOTER_LIST, Ballot, Position, ShardRecord, VoterList, are_valid_voters
 
 _FLAGS_BY_NAME = {name: flag for flag, name in FLAG_NAMES} | {"noflags": NodeFlag.NONE}
 _NUMBER = re.compile(r"[0-9]{1,20}", re.ASCII)
@@ -54,6 +54,7 @@ _LEASE = "leaseMs"
 _OVERLAP = "mayOverlapLease"
 _VOTERS = "voters"
 _BALLOT = "voterBallot"
+_POSITIONS = "positions"
 _STORAGE = "storage"
 _OTHER_STORAGE = "otherStorage"
 _SYNC_EPOCH_MAX = 2**63 - 1
@@ -135,6 +136,7 @@ def _format_sync(sync: SavedSync) -> dict[str, list[str]]:
         _OVERLAP: ["1"] if sync.may_overlap_lease else [],
         _VOTERS: [_format_voters(sync.voters)] if sync.voters.number else [],
         _BALLOT: [f"{ballot.promised}:{ballot.accepted}:{_format_voters(ballot.proposal)}"] if ballot.promised else [],
+        _POSITIONS: [f"{node}:{each.shard}:{each.epoch}:{each.offset}" for node, each in sync.positions.items()],
     }
 
 
@@ -380,7 +382,19 @@ def _parse_sync(values: Mapping[str, str]) -> SavedSync:
     if not are_valid_voters(voters.shards, ballot):
         raise _LineError("the voters are not a sorted list of shard IDs, or their ballot contradicts itself")
     heir = heir and _parse_id(heir, "the heir")
-    return SavedSync(held, won, bool(is_established), tuple(records), heir, lease_ms, voters, ballot, _OVERLAP in values)
+    positions = dict(map(_parse_position, values[_POSITIONS].split(";"))) if _POSITIONS in values else {}
+    may_overlap = _OVERLAP in values
+    return SavedSync(held, won, bool(is_established), tuple(records), heir, lease_ms, voters, ballot, may_overlap, positions)
+
+
+def _parse_position(text: str) -> tuple[NodeId, Position]:
+    """Parse `node:shard:epoch:offset`, the position that a node has announced. Raises: _LineError if it is malformed."""
+    parts = text.split(":")
+    if len(parts) != 4:
+        raise _LineError(f"a position is not node:shard:epoch:offset: {text!r}")
+    node, shard = (_parse_id(part, "an ID in a position") for part in parts[:2])
+    epoch, offset = (_parse_number(part, "a number in a position", _SYNC_EPOCH_MAX) for part in parts[2:])
+    return node, Position(shard, epoch, offset)
 
 
 def _parse_voters(parts: list[str]) -> VoterList:

@@ -100,4 +100,5 @@ def _merge_sync(saved: list[SavedSync]) -> SavedSync | None:
         voters=latest.voters,
         ballot=latest.ballot,
         may_overlap_lease=any(sync.may_overlap_lease for sync in saved),
+        positions=dict(sorted(entry for sync in saved for entry in sync.positions.items())),  # The highest comes last.
     )

@@ -86,6 +86,8 @@ def restore_sync(core: ClusterCore, saved: SavedState, now_ms: int) -> None:
         sync.is_established = saved.sync.is_established
         sync.heir = saved.sync.heir
         sync.records = {record.shard: record for record in saved.sync.records}
+        others = [member.id for member in core.gossip.members.others()]
+        sync.positions = {node: saved.sync.positions[node] for node in others if node in saved.sync.positions}
         sync.is_in_use = True
         sync.is_loaded = False
         core.voters.current = saved.sync.voters

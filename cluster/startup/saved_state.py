@@ -15,7 +15,7 @@ from hashslot.cluster.slotmap import SlotGrant
 from hashslot.gossip.handover_status import Record
 from hashslot.gossip.ids import NO_CLIENT_ADDRESS, Address, ClientAddress, NodeId, ShardId
 from hashslot.gossip.messages import NO_SLOTS, NodeFlag
-from hashslot.gossip.sync_status import NO_BALLOT, NO_VOTER_LIST, Ballot, ShardRecord, VoterList
+from hashslot.gossip.sync_status import NO_BALLOT, NO_VOTER_LIST, Ballot, Position, ShardRecord, VoterList
 
 
 class SavedNode(Struct, frozen=True):
@@ -62,6 +62,7 @@ class SavedSync(Struct, frozen=True):
     ballot: Ballot = NO_BALLOT
     may_overlap_lease: bool = False
     """If this node is confirmed as a new primary soon, its predecessor may still hold a lease (`VoterState.taken_ms`)."""
+    positions: Mapping[NodeId, Position] = field(default_factory=dict)
 
 
 class SavedState(Struct, frozen=True):

@@ -48,6 +48,7 @@ def _build_saved_sync(core: ClusterCore) -> SavedSync:
         voters=voters.current,
         ballot=voters.ballot,
         may_overlap_lease=bool(voters.taken_ms or core.succession.former_primary),
+        positions=dict(sync.positions),
     )
 
 

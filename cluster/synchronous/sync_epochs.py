@@ -29,7 +29,7 @@ from msgspec.structs import replace
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
 from hashslot.cluster.failover import lease_lengths, restarts, succession
-from hashslot.cluster.synchronous import in_sync_set, inheritance, shard_answers, sync_queries, sync_state
+from hashslot.cluster.synchronous import in_sync_set, inheritance, positions, shard_answers, sync_queries, sync_state
 from hashslot.cluster.synchronous.sync_state import Inheritance, RoundPhase, get_epoch_number
 from hashslot.cluster.voters import voter_list
 from hashslot.gossip.members import Member
@@ -116,6 +116,8 @@ def on_status(core: ClusterCore, sender: Member, status: SyncStatus, is_from_pri
         sync.is_in_use = sync.must_announce = True
     if not sync.is_in_use:
         return
+    if status.reminder is not None:
+        positions.on_reminder(core, status.reminder)
     if is_from_primary:
         record = sync.get_record(status.shard)
         _answer_request(core, sender, status)
@@ -208,6 +210,7 @@ def after_event(core: ClusterCore, now_ms: int) -> None:
     replication link its ID.
     """
     sync = core.sync
+    _check_for_older_files(core)
     if core.myself.is_primary:
         _update_stage(core)
         _open_round_if_due(core, now_ms)
@@ -645,6 +648,25 @@ def on_loading_done(core: ClusterCore, sources: Collection[str]) -> None:
         sync.must_announce = True
         core.outbox.mark_changed()
     sync.is_loaded = True
+
+
+def _check_for_older_files(core: ClusterCore) -> None:
+    """Give up this node's sync epoch and any open round, if it has restarted with less data than it had announced."""
+    sync = core.sync
+    position = positions.take_unmet_reminder(core)
+    if position is None or _has_led_empty_shard(core):
+        return
+    core.outbox.log(
+        Level.WARNING,
+        f"This node's files are older than the cluster's record of it, as after a restore. They reach offset "
+        f"{core.stream_end} in sync epoch {get_epoch_number(sync.held)}, but it has announced offset {position.offset} in "
+        f"sync epoch {get_epoch_number(position.epoch)}.",
+    )
+    sync.held = 0
+    sync.must_announce = True
+    sync.close_round()
+    core.outbox.mark_changed()
+    restarts.on_data_lost(core)
 
 
 def _has_led_empty_shard(core: ClusterCore) -> bool:

@@ -15,7 +15,7 @@ from msgspec import Struct, field
 
 from hashslot.cluster.transitions import checked_transition
 from hashslot.gossip.ids import NodeId
-from hashslot.gossip.sync_status import ShardRecord, SyncStage, SyncStatus
+from hashslot.gossip.sync_status import Position, ShardRecord, SyncStage, SyncStatus
 
 NO_STORAGE = ""
 """A restart would not load all of this node's data."""
@@ -128,6 +128,8 @@ class SyncState(Struct):
     """This node owns slots or votes, and `records` has all that its predecessors answered. It answers for its shard."""
     heir: str = ""
     """The primary to which this replica passed its standing when it stepped down. Invariant: "" if `is_established`."""
+    positions: dict[NodeId, Position] = field(default_factory=dict)
+    """The last position that each other node has announced (`positions.py`). nodes.conf may have earlier ones."""
     storage: str = NO_STORAGE
     """Where the data is stored: one name, or two separated by a space. `held` survives a restart that loads from either."""
     is_in_use: bool = False
@@ -162,6 +164,12 @@ class SyncState(Struct):
     """The offset that the whole in-sync set has, as far as this node knows. A primary without one does not update it."""
     stored_offset: int = MAX_OFFSET
     """The offset up to which this node's own files are as durable as its settings require."""
+    durable_offset: int = 0
+    """The offset that this node announces in its position, or 0 for none. It lies between two transactions."""
+    sampled_end: int = 0
+    """An earlier end of the stream, which becomes `durable_offset` once it is stored."""
+    reminder: Position | None = None
+    """The highest of this node's own positions that others have sent it, until it is compared with the data."""
     recent_offsets: deque[int] = field(default_factory=lambda: deque(maxlen=_RECENT_TICKS))
     """On a primary: the end of the data at each of the last ticks, the oldest first."""
     disk_lag_ms: int = 0

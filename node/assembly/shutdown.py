@@ -265,6 +265,8 @@ class ShutdownController:
         else:
             saver.abort_background_save()
         is_flushed = self._flush_aof()
+        if core.cluster is not None:
+            core.io.run_cluster(core.cluster.on_stopping)
         self._core.flags.set_exiting()
         if has_saved and self._aof.is_enabled:  # The next start may then do without the AOF.
             self._aof.directory.mark_as_covered_by(saver.path)

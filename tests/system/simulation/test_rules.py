@@ -33,7 +33,7 @@ from hashslot.cluster.ownership import claims, handovers, transfers
 from hashslot.cluster.resharding import migration
 from hashslot.cluster.slotmap import ALL_SLOTS
 from hashslot.cluster.startup import inquiry, restoring
-from hashslot.cluster.synchronous import in_sync_set, shard_answers, slot_targets, sync_epochs, sync_queries
+from hashslot.cluster.synchronous import in_sync_set, positions, shard_answers, slot_targets, sync_epochs, sync_queries
 from hashslot.cluster.voters import voter_list, voter_rounds
 from hashslot.gossip import verification
 from hashslot.gossip.machine import Gossip
@@ -315,6 +315,7 @@ DISABLED = {
     "test_primary_with_shortened_files_waits_for_its_late_replica_even_after_another_restart": [
         returning(restarts, "on_data_lost", None)
     ],
+    "test_primary_with_older_files_waits_for_its_stopped_replica": [returning(positions, "take_unmet_reminder", None)],
     "test_empty_primary_waits_for_a_late_replica_that_its_plan_does_not_name": [returning(inquiry, "_list_states", [])],
     "test_longer_file_of_an_abandoned_history_does_not_replace_later_writes": [returning(copies, "_get_own_history", 0)],
     "test_replica_with_an_abandoned_history_is_not_elected_instead_of_one_with_later_writes": [

@@ -539,6 +539,6 @@ def test_node_without_a_list_does_not_replace_one_whose_shards_have_just_been_em
 def test_unchanged_list_is_not_sent_again(shard: Shard) -> None:
     shard.world.run(2 * TIMEOUT_MS)
     cluster = shard.primary.cluster
-    statuses = [cluster.build_sync_status(member) for member in cluster.gossip.members.others()]
+    statuses = [cluster.build_sync_status(member, with_reminder=False) for member in cluster.gossip.members.others()]
     assert all(status.voters.shards is None and not status.records for status in statuses)
     assert not cluster.voters.taken_ms
