@@ -468,6 +468,10 @@ class ClusterMachine(ClusterCore):
         self.routine = None
         restarts.on_data_loaded(self, shard)
 
+    def on_history_begun(self, earlier_history: int, offset: int) -> None:
+        """Record that this primary's own history follows the replication `offset` of `earlier_history`."""
+        self.history.continued_copy = earlier_history, offset
+
     def on_full_sync_loaded(self) -> None:
         """Record that this replica has loaded a full sync. Its link may have closed meanwhile."""
         self.routine = None

@@ -41,6 +41,21 @@ class Copy(Struct, frozen=True):
         return self.advertised_offset > other.advertised_offset
 
 
+class Gap(Struct, frozen=True):
+    """The writes that a primary has gone on without, if another node has any: those between its copy and its own history."""
+
+    history: int
+    offset: int
+    """With `history`: how far the copy reached with which it began to serve."""
+    next_history: int
+    """The number of its own history, or 0 if that has yet to begin."""
+
+    def contains(self, history: int, offset: int) -> bool:
+        """Return whether the write that ends at `offset` of `history` is one of them."""
+        is_own_write = history > 0 and history == self.next_history
+        return not is_own_write and (history, offset) > (self.history, self.offset)
+
+
 def get_copy(core: ClusterCore, member: Member) -> Copy:
     """Return the copy of `member`, which may be this node, as far as this node knows it."""
     if member is core.myself:
@@ -79,6 +94,18 @@ def begin_history(core: ClusterCore, now_ms: int) -> None:
         number = max(number, core.data_history + 1)  # The clock may have been set back.
     core.history.own_number = number
     core.history.set_origin(DataOrigin.LIVE)
+
+
+def find_gap(core: ClusterCore, history: int, offset: int) -> Gap | None:
+    """Return where this primary, whose data reaches `offset` of `history`, may lack acknowledged writes of its shard.
+
+    Returns None if it was elected from an in-sync set, because it then lacks only writes that were never committed. After
+    a restart, a takeover or an asynchronous failover, any write that it lacks may have been acknowledged.
+    """
+    own = core.history
+    if not core.myself.owns_slots or own.has_all_acknowledged:
+        return None
+    return Gap(*own.continued_copy, history) if own.own_number and own.own_number == history else Gap(history, offset, 0)
 
 
 def is_own_shard(core: ClusterCore, shard: str) -> bool:

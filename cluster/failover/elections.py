@@ -441,6 +441,7 @@ def promote(core: ClusterCore, primary: Member, now_ms: int, *, is_takeover: boo
     is_synchronous = bool(sync_queries.get_required_epoch(core, core.myself))
     former_may_serve = not is_takeover and (is_synchronous if core.election.is_manual else core.election.overrides_lease)
     roles.become_primary(core)
+    core.history.has_all_acknowledged = is_synchronous
     core.assign_slots(bits, core.myself)
     if core.voters.current.shards:
         voter_list.refresh(core)

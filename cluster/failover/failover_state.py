@@ -110,6 +110,10 @@ class DataHistory(Struct):
     """See `CopyStatus.is_fit`. Updated on each tick."""
     own_number: int = 0
     """The number of the history that this primary writes (`copies.py`). 0 until it serves slots in this role."""
+    continued_copy: tuple[int, int] = (0, 0)
+    """The history number and the offset of this primary's data just before `own_number` began."""
+    has_all_acknowledged: bool = False
+    """This process was last promoted by an election in an in-sync set, and no operator has forced it since."""
 
     def set_origin(self, origin: DataOrigin) -> None:
         """Record where this node's data now comes from, after checking that the change to `origin` is allowed."""

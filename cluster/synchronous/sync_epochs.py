@@ -632,6 +632,7 @@ def force(core: ClusterCore) -> None:
     """
     if core.sync.is_in_use:
         core.sync.is_forced = True
+        core.history.has_all_acknowledged = False
         establish(core, core.sync.get_record(core.shard_name).accepted)
 
 

@@ -249,7 +249,7 @@ def _check_storage(observed: ObservedCluster) -> Iterator[Problem]:
             yield Problem("snapshot-error", text, advice_to_save, Severity.WARNING, nodes=(member.id,))
         if member.is_loading:
             yield Problem("loading", f"{member.name} is loading its data", "", Severity.WARNING, nodes=(member.id,))
-        if member.has_files_set_aside:
+        if member.has_files_set_aside and not member.has_lost_writes_set_aside:
             text = f"{member.name} keeps old data files in discarded/, which may have writes that its shard has given up"
             advice_to_read = "to read them, start a standalone node on a copy; then delete the RDB files and AOFs there"
             yield Problem("set-aside", text, advice_to_read, Severity.WARNING, nodes=(member.id,))

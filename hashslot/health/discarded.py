@@ -78,8 +78,15 @@ def describe_set(observed: ObservedCluster, stored: StoredSet) -> str:
 
 
 def find_discard_problems(observed: ObservedCluster, listing: DiscardedListing) -> Iterator[Problem]:
-    """Yield a problem for each node that has discarded keys, and a warning for each that refused to list them."""
+    """Yield a problem for each node with discarded keys or lost writes, and a warning for each that did not list keys."""
     for member in observed.reachable_nodes:
+        if member.has_lost_writes_set_aside:
+            text = f"{member.name} keeps files in discarded/ with writes that its shard lacks, and may have acknowledged"
+            advice = (
+                "to read them, start a standalone node on a copy, and write back what you need; "
+                "then move the RDB files and AOFs out of discarded/, or delete them"
+            )
+            yield Problem("lost-writes", text, advice, nodes=(member.id,))
         if records := [each.record for each in listing.sets if each.node == member.id]:
             yield _build_problem(observed, member.id, records)
         elif member.id in listing.unlisted and not member.may_hold_replies:

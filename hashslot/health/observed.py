@@ -195,6 +195,8 @@ class ObservedNode(Struct, frozen=True):
     is_directory_deleted: bool = False
     has_files_set_aside: bool = False
     """Whether it keeps the files of data that a full sync has replaced."""
+    has_lost_writes_set_aside: bool = False
+    """Whether those have writes that its shard lacks, and may have acknowledged. `discarded.py` reports that."""
     has_aof_error: bool = False
     """Whether its last write to the append-only file has failed."""
     has_snapshot_error: bool = False
@@ -311,6 +313,7 @@ def build_observed_node(host: HostPort, view: NodesReply, fields: Mapping[str, s
         is_serving=is_serving(fields),
         is_loading=fields.get("loading") == "1",
         is_directory_deleted=fields.get("dir_deleted") == "1",
+        has_lost_writes_set_aside=fields.get("cluster_lost_writes_set_aside") == "1",
         has_files_set_aside=fields.get("cluster_files_set_aside") == "1",
         has_aof_error=has_aof_error(fields),
         has_snapshot_error=fields.get("rdb_last_bgsave_status") == "err",

@@ -27,6 +27,7 @@ _MANUAL_KINDS = frozenset(
         "writes-refused",
         "no-directory",
         "discarded",
+        "lost-writes",
         "stray-keys",
         "outsider",
         "missing-database",

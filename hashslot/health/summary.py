@@ -21,7 +21,17 @@ from hashslot.health.observed import (
 from hashslot.health.remedies import Remedy
 from hashslot.health.verdict import Health, judge_cluster
 
-_KINDS_NAMED = ("fenced", "waiting", "not-serving", "no-directory", "aof-error", "writes-refused", "outsider", "discarded")
+_KINDS_NAMED = (
+    "fenced",
+    "waiting",
+    "not-serving",
+    "no-directory",
+    "aof-error",
+    "writes-refused",
+    "outsider",
+    "discarded",
+    "lost-writes",
+)
 _NO_SETS = DiscardedListing((), {})
 
 

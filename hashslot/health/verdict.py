@@ -58,7 +58,7 @@ def judge_cluster(observed: ObservedCluster, problems: Sequence[Problem], discar
 def list_obstacles(observed: ObservedCluster) -> list[Problem]:
     """Return the problems that a tool waits out before it changes or disturbs the `observed` cluster.
 
-    These are the causes of its verdict, except discarded keys and a lack of memory or of replicas, which the tool may be
+    These are the causes of its verdict, except discarded data and a lack of memory or of replicas, which the tool may be
     about to repair.
     """
     causes = filter(_degrades, find_problems(observed))

@@ -2,6 +2,7 @@
 
 The copy consists of hard links, so it costs no time. The latest one is in `discarded/` itself, and those before it are in
 its subdirectories `earlier-1`, `earlier-2` and so on. Each may be the only copy of some writes, so the node deletes none.
+A copy has the empty file `lost-writes` if the shard has gone on without writes in it that may have been acknowledged.
 `discarded/` also has the sets of keys that nodes have saved (`migration/discard_files.py`).
 """
 
@@ -19,15 +20,20 @@ DIRECTORY_NAME = "discarded"
 SETS_SUFFIX = ".slots"
 """Ends the names of the subdirectories that hold discarded sets."""
 _EARLIER_PREFIX = "earlier-"
+_LOST_WRITES_MARKER = "lost-writes"
 
 
-def set_files_aside(config: Config, offset: int) -> None:
-    """Warn that the data up to the replication `offset` is about to be discarded, and keep its AOF and RDB files."""
-    reason = f"A full sync will replace this node's data (offset {offset}), which may have writes that its primary lacks."
-    keep_files(config, reason)
+def set_files_aside(config: Config, offset: int, *, has_lost_writes: bool = False) -> None:
+    """Warn that the data up to the replication `offset` is about to be discarded, and keep its AOF and RDB files.
+
+    `has_lost_writes` says that the primary is known to lack some of its writes, and that those may have been acknowledged.
+    """
+    writes = "acknowledged writes" if has_lost_writes else "writes"
+    reason = f"A full sync will replace this node's data (offset {offset}), which may have {writes} that its primary lacks."
+    keep_files(config, reason, has_lost_writes=has_lost_writes)
 
 
-def keep_files(config: Config, reason: str) -> None:
+def keep_files(config: Config, reason: str, *, has_lost_writes: bool = False) -> None:
     """Keep the node's AOF and RDB files in `discarded/`, and log that after the sentence `reason`."""
     directory = Path(config.dir)
     copy, unfinished = directory / DIRECTORY_NAME, directory / f"{DIRECTORY_NAME}.tmp"
@@ -39,6 +45,8 @@ def keep_files(config: Config, reason: str) -> None:
             shutil.rmtree(unfinished, ignore_errors=True)
             for path in files:
                 _link_or_copy(path, unfinished / path.relative_to(directory))
+            if has_lost_writes:
+                (unfinished / _LOST_WRITES_MARKER).touch()
             _make_way(config, copy)
             _move_entries(list(unfinished.iterdir()), copy)
             unfinished.rmdir()
@@ -50,8 +58,19 @@ def keep_files(config: Config, reason: str) -> None:
 
 def has_files_set_aside(config: Config) -> bool:
     """Return whether `keep_files` has kept files that have not been deleted since."""
-    copy = Path(config.dir, DIRECTORY_NAME)
-    return os.path.isdir(copy) and any(_list_data_files(config, each) for each in (copy, *_list_earlier_copies(copy)))
+    return bool(_list_kept_copies(config))
+
+
+def has_lost_writes_set_aside(config: Config) -> bool:
+    """Return whether any of those files may have acknowledged writes that the shard has gone on without."""
+    return any(os.path.exists(copy / _LOST_WRITES_MARKER) for copy in _list_kept_copies(config))
+
+
+def _list_kept_copies(config: Config) -> list[Path]:
+    """Return `discarded/` and its subdirectories for earlier copies, as far as they have data files."""
+    latest = Path(config.dir, DIRECTORY_NAME)
+    copies = [latest, *_list_earlier_copies(latest)] if os.path.isdir(latest) else []
+    return [copy for copy in copies if _list_data_files(config, copy)]
 
 
 def _list_data_files(config: Config, copy: Path) -> list[Path]:
@@ -76,9 +95,12 @@ def _link_or_copy(path: Path, link: Path) -> None:
 
 def _make_way(config: Config, copy: Path) -> None:
     """Move the data files in the directory `copy`, if any, to a subdirectory with the next number. Raises: OSError."""
+    markers = list(copy.glob(_LOST_WRITES_MARKER))
     if latest := _list_data_files(config, copy):
         numbers = [int(path.name.removeprefix(_EARLIER_PREFIX)) for path in _list_earlier_copies(copy)]
-        _move_entries(latest, copy / f"{_EARLIER_PREFIX}{max(numbers, default=0) + 1}")
+        _move_entries([*latest, *markers], copy / f"{_EARLIER_PREFIX}{max(numbers, default=0) + 1}")
+    elif markers:
+        markers[0].unlink()  # The operator has removed its files.
 
 
 def _move_entries(paths: list[Path], directory: Path) -> None:

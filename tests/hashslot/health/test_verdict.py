@@ -3,11 +3,11 @@
 import pytest
 
 from hashslot.formats.host_port import HostPort
-from hashslot.health.checks import find_problems
+from hashslot.health.checks import find_problems, has_errors
 from hashslot.health.discarded import DiscardedListing
 from hashslot.health.observed import ObservedCluster, build_observed_node, parse_nodes_reply
 from hashslot.health.setting_differences import find_setting_differences, find_weak_storage
-from hashslot.health.verdict import judge_cluster
+from hashslot.health.verdict import judge_cluster, list_obstacles
 
 A, B, C = "a" * 40, "b" * 40, "c" * 40
 LINES = {A: "master - 0 0 1 connected 0-99", B: f"slave {A} 0 0 1 connected", C: "master - 0 0 2 connected 100-16383"}
@@ -68,3 +68,11 @@ def test_synchronous_nodes_that_cannot_restart_unaided_are_named():
     (problem,) = find_weak_storage(observe({"sync_state": "active"}), settings)
     assert (problem.text, problem.nodes) == ("h:2 cannot restart unaided after a power loss", (B,))
     assert "needs appendfsync always for that" in problem.advice
+
+
+def test_files_with_lost_writes_are_an_error_that_keeps_no_tool_waiting():
+    observed = observe({"cluster_files_set_aside": "1", "cluster_lost_writes_set_aside": "1"})
+    verdict = judge_cluster(observed, find_problems(observed), DiscardedListing((), {}))
+    assert verdict.health == "degraded" and has_errors(verdict.problems)
+    assert {"lost-writes", "set-aside"} & {problem.kind for problem in verdict.problems} == {"lost-writes"}
+    assert not verdict.remedies and not list_obstacles(observed)
