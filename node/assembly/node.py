@@ -494,6 +494,7 @@ class Node:
         if cluster.is_confirmed == bool(self.flags.mask & _OFFSET_FROZEN):
             self._set_offset_frozen(not cluster.is_confirmed)
         if cluster.history.own_number not in (0, self.replication.history) and not self.replication.is_stream_frozen:
+            cluster.on_history_begun(self.replication.history, self.replication.offset)
             self.replication.begin_history(cluster.history.own_number)
         primary = cluster.shard_primary(cluster.myself)
         if (state := (cluster.slotmap.version, primary.id)) != self._seen_slot_state:

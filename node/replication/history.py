@@ -2,14 +2,16 @@
 
 A primary begins its history with the *marker* `REPLCONF GETACK * HISTORY number`. Other servers see a
 plain GETACK. That gets no reply, so the AOF has the annotation `#HISTORY:number` in its place, except in version 0.7.
-RDB files, AOF bases and full syncs have the number in an aux field.
+RDB files, AOF bases and full syncs have the number in an aux field. A primary that may lack acknowledged writes says where,
+with the tokens `GAP history offset next-history` after +FULLRESYNC.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 
+from hashslot.cluster.failover.copies import Gap
 from hashslot.node.protocol.registry import Args
 from hashslot.node.protocol.resp import encode_request
 
@@ -58,6 +60,18 @@ def find_highest_marker(chunks: Iterable[bytes]) -> int:
 def read_aux_history(aux_fields: Mapping[bytes, bytes]) -> int:
     """Return the history number in the `aux_fields` of RDB data, or 0 if they have none."""
     return _parse_number(aux_fields.get(HISTORY_AUX_FIELD, b""))
+
+
+def format_gap(gap: Gap | None) -> bytes:
+    """Return the tokens that append `gap`, if there is one, to a +FULLRESYNC reply."""
+    return b"" if gap is None else b" GAP %d %d %d" % (gap.history, gap.offset, gap.next_history)
+
+
+def parse_gap(tokens: Sequence[str]) -> Gap | None:
+    """Return the gap among the `tokens` of a +FULLRESYNC reply, or None if they have no well-formed one."""
+    numbers = tokens[tokens.index("GAP") + 1 :][:3] if "GAP" in tokens else []
+    is_valid = len(numbers) == 3 and all(_NUMBER.fullmatch(number.encode()) for number in numbers)
+    return Gap(*map(int, numbers)) if is_valid else None
 
 
 def _parse_number(text: bytes) -> int:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from hashslot.cluster.failover.copies import find_gap
 from hashslot.gossip.ids import random_id
 from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.base.version import REDIS_VERSION
@@ -27,6 +28,7 @@ from hashslot.node.replication.commit_notices import PROMPT_NOTICES_MS
 from hashslot.node.replication.compatibility import FeatureLevel
 from hashslot.node.replication.connected_replica import ConnectedReplica, ReplicaCapabilities, ReplicaPhase
 from hashslot.node.replication.full_sync import CONGESTED_BYTES, FullSync
+from hashslot.node.replication.history import format_gap
 from hashslot.node.state.client import SlowPathFlags
 from hashslot.node.state.core import NodeCore
 
@@ -388,6 +390,8 @@ class PrimarySide(PrimarySideFields):
                 suffix = b" BEHIND" if replica.is_behind and is_hashslot_member else b""
                 if replica.shared_offset and is_hashslot_member:
                     suffix += b" SHARED %d" % replica.shared_offset
+                if is_hashslot_member and core.cluster is not None:
+                    suffix += format_gap(find_gap(core.cluster, replication.history, offset))
                 replica.client.send(b"+FULLRESYNC %b %d%b\r\n" % (replication.id.encode(), offset, suffix))
             log.log(NOTICE, "Full resync with replica %s:%d from offset %d.", *replica.address, offset)
         eof_mark = random_id(core.random).encode()

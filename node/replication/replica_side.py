@@ -459,7 +459,8 @@ class ReplicaSide(ReplicaSideFields):
         log.log(NOTICE, "Full resync from master: %s:%d", offer.replid, offer.offset)
         if self._may_have_unique_writes(offer) and self._set_aside_id != replication.id:
             self._set_aside_id = replication.id
-            set_files_aside(core.config, replication.offset)
+            has_lost_writes = offer.gap is not None and offer.gap.contains(replication.history, replication.data_end)
+            set_files_aside(core.config, replication.offset, has_lost_writes=has_lost_writes)
         replication.held_replies.drop_beyond(offer.shared_offset)
         self.state = advance_link(self.state, LinkEvent.FULL_SYNC)
         self._sync = offer

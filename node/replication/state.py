@@ -600,7 +600,6 @@ class Replication(ReplicationFields):
                 # Nothing was written under this node's own ID, so its successor may be able to continue the earlier one.
                 self.id, self.second_id, self.second_offset = self.second_id, NO_ID, -1
         self.is_feeding = False
-        self._control_span = 0, 0
         self.replica_side = ReplicaSide(core, self, host, port, database)
         core.flags.set(SlowPathFlags.REPLICA, True)
         update_all_redirect_flags(core)
@@ -649,6 +648,7 @@ class Replication(ReplicationFields):
         is_rewound = replid != self.id and self.offset > 0 and offset <= self.offset
         self.id, self.offset, self.offset_is_meaningful = replid, offset, True
         self.history = history
+        self._control_span = 0, 0
         self.rdb_saver.allow_saving(True)
         cluster = self._core.cluster
         has_moved = cluster is not None and cluster.data_shard_name != cluster.shard_name

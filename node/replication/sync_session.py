@@ -16,6 +16,7 @@ from itertools import pairwise
 
 from msgspec import Struct
 
+from hashslot.cluster.failover.copies import Gap
 from hashslot.node.binary.errors import RdbError
 from hashslot.node.persistence.rdb import BulkKeyLoader, RdbReader
 from hashslot.node.persistence.records import RdbRecord
@@ -28,6 +29,7 @@ from hashslot.node.replication.compatibility import (
     OPEN_SLOTS_CAPABILITY_PREFIX,
     SHARD_CAPABILITY_PREFIX,
 )
+from hashslot.node.replication.history import parse_gap
 from hashslot.node.text.numbers import is_replication_offset
 
 _LINE_MAX = 64 * 1024
@@ -95,6 +97,8 @@ class FullResync(Struct, frozen=True):
     """A hashslot primary has all writes of this replica, and only its backlog does not reach back far enough."""
     shared_offset: int = 0
     """The offset up to which a hashslot primary's stream equals this replica's."""
+    gap: Gap | None = None
+    """Where a hashslot primary may lack writes that its shard has acknowledged."""
 
 
 class PartialResync(Struct, frozen=True):
@@ -328,7 +332,7 @@ class SyncSession:
             self.step = SyncStep.HEADER
             shared = next((value for name, value in pairwise(tokens[3:]) if name == "SHARED"), "")
             shared_offset = int(shared) if is_replication_offset(shared) else 0
-            events.append(FullResync(tokens[1], int(tokens[2]), "BEHIND" in tokens[3:], shared_offset))
+            events.append(FullResync(tokens[1], int(tokens[2]), "BEHIND" in tokens[3:], shared_offset, parse_gap(tokens[3:])))
         elif tokens[0] == "+CONTINUE" and self._info.replid != "?":
             self.step = SyncStep.STREAM
             events.append(PartialResync(tokens[1] if len(tokens) > 1 and len(tokens[1]) == 40 else ""))

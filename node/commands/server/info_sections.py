@@ -22,7 +22,7 @@ from hashslot.node.memory.process import read_total_memory_bytes
 from hashslot.node.native.choice import FALLBACK_REASON
 from hashslot.node.protocol.registry import Command
 from hashslot.node.protocol.resp import ReusedArray
-from hashslot.node.replication.discarded import has_files_set_aside
+from hashslot.node.replication.discarded import has_files_set_aside, has_lost_writes_set_aside
 from hashslot.node.replication.info_fields import build_info_fields
 from hashslot.node.settings.compound_types import format_trimmed_float
 from hashslot.node.state.client import SlowPathFlags
@@ -551,6 +551,7 @@ def _format_cluster_section(node: Node) -> str:
         "cluster_enabled": 1,
         "cluster_discarded_sets": len(node.discard_saver.directory.sets),
         "cluster_files_set_aside": int(has_files_set_aside(node.config)),
+        "cluster_lost_writes_set_aside": int(has_lost_writes_set_aside(node.config)),
         "cluster_history": node.replication.history,
         "cluster_dir_deleted": int(_is_working_directory_deleted()),
         "cluster_acl_unsaved": int(node.users.has_unsaved_changes),
