@@ -4,6 +4,9 @@ As in Redis, writes are paused while replicas get up to `shutdown-timeout` secon
 if save points are configured or SAVE was requested, and only then does the process exit. No write is accepted once that
 save starts, so the file contains every acknowledged write.
 
+Redis does not exit if that save fails, because it may have acknowledged writes that no file has. A cluster node whose AOF
+has them all exits on a full disk too.
+
 With the `failover` flag, a cluster primary first fails over to a replica and then stays up briefly to redirect its
 clients, so that they see no errors. If that replica does not take over, the primary asks the next (`successors.py`).
 It waits only for nodes that are still running, so stopping all nodes at once takes no longer than without the flag.
@@ -11,8 +14,10 @@ It waits only for nodes that are still running, so stopping all nodes at once ta
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Callable, Collection
 
+from hashslot.cluster.synchronous.sync_state import INCOMPLETE_STORAGE, NO_STORAGE
 from hashslot.node.aof.append_only_file import AppendOnlyFile
 from hashslot.node.assembly.successors import Successors, is_connected
 from hashslot.node.base.logs import log
@@ -33,6 +38,7 @@ _LINGER_AFTER_FAILOVER_MS = 1000
 """How long a node keeps redirecting clients after it has failed over."""
 _CATCH_UP_MS = 1000
 """How long a primary with several replicas waits for one to catch up, before it chooses among those that have not."""
+_NO_ROOM_ERRORS = (errno.ENOSPC, errno.EDQUOT)
 
 
 class ShutdownController:
@@ -216,6 +222,8 @@ class ShutdownController:
         core, self._successors = self._core, None
         self._replication.flush()
         self._offset = self._replication.offset
+        if self._replication.held_replies.is_synchronous and core.cluster is not None and core.cluster.cannot_store:
+            self._offset = 0  # The in-sync set has all committed writes, and this node can commit no more.
         lagging = sum(acked_offset < self._offset for acked_offset in self._reply_gate.acknowledged.values())
         if lagging:
             log.warning("Waiting for %d lagging replicas before shutting down.", lagging)
@@ -238,7 +246,7 @@ class ShutdownController:
     def _save_and_exit(self, restart: bool = False) -> Reply:
         """Save the RDB file if required, flush the AOF, and tell the server to exit, or to restart if `restart` is true.
 
-        Raises: CommandError, after cancelling the shutdown, if saving fails or if "safe" is set and this node owns
+        Raises: CommandError, after cancelling the shutdown, if a needed save fails or if "safe" is set and this node owns
             slots. The "force" flag overrides both.
         """
         core, flags = self._core, self._flags
@@ -258,10 +266,7 @@ class ShutdownController:
                 has_saved = True
                 storage.append(get_rdb_storage(self._replication.offset))
             except (OSError, TypeError) as error:
-                log.warning("Error trying to save the DB, can't exit: %s", error)
-                if "force" not in flags:
-                    self._cancel()
-                    raise CommandError(SHUTDOWN_FAILED) from error
+                self._on_save_failed("save the DB", error, is_requested="save" in flags)
         else:
             saver.abort_background_save()
         is_flushed = self._flush_aof()
@@ -281,18 +286,45 @@ class ShutdownController:
     def _flush_aof(self) -> bool:
         """Write and fsync the rest of the AOF, and return whether that succeeded.
 
-        Raises: CommandError, after cancelling the shutdown, if that fails and "force" is not set.
+        Raises: CommandError, after cancelling the shutdown, as `_on_save_failed` decides.
         """
         try:
             if not self._core.flags.mask & SlowPathFlags.LOADING:
                 self._aof.flush_on_shutdown()
         except OSError as error:
-            log.warning("Error trying to write the append-only file, can't exit: %s", error)
-            if "force" not in self._flags:
-                self._cancel()
-                raise CommandError(SHUTDOWN_FAILED) from error
+            self._on_save_failed("write the append-only file", error)
             return False
         return True
+
+    def _on_save_failed(self, action: str, error: Exception, *, is_requested: bool = False) -> None:
+        """Log that the `action` of saving a file has failed with `error`.
+
+        Raises: CommandError, after cancelling the shutdown, unless "force" is set, or the disk is full and the file is
+            neither needed nor explicitly requested (`is_requested`).
+        """
+        is_disk_full = isinstance(error, OSError) and error.errno in _NO_ROOM_ERRORS
+        if is_disk_full and not is_requested and self._is_aof_sufficient():
+            log.warning(
+                "Error trying to %s: %s. Exiting anyway, because no acknowledged write depends on that.", action, error
+            )
+            return
+        log.warning("Error trying to %s, can't exit: %s", action, error)
+        if "force" not in self._flags:
+            self._cancel()
+            raise CommandError(SHUTDOWN_FAILED) from error
+
+    def _is_aof_sufficient(self) -> bool:
+        """Return whether this is a cluster node whose AOF, as it is on the disk, has every write that others rely on."""
+        aof, replication = self._aof, self._replication
+        if not self._core.clustered or not aof.is_enabled or not aof.directory.manifest_path.exists():
+            return False
+        if aof.storage in (NO_STORAGE, INCOMPLETE_STORAGE):
+            return aof.lacks_synced_data and replication.is_replica  # It has acknowledged nothing since its full sync.
+        if aof.writer.has_fsync_failed and aof.storage != FSYNCED_AOF:
+            return False
+        # Replies wait for the file, but an asynchronous predecessor's have not waited for this node's.
+        lacks_inherited_writes = aof.safe_offset is not None and aof.safe_offset + 1 < replication.second_offset
+        return replication.held_replies.is_synchronous or replication.is_replica or not lacks_inherited_writes
 
     def _cancel(self) -> None:
         """Cancel the shutdown: resume writes, and send an error to the clients that are waiting for it."""

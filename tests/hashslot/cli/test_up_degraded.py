@@ -5,6 +5,7 @@ import os
 import shutil
 import signal
 import subprocess
+from contextlib import suppress
 
 import pytest
 import redis
@@ -390,7 +391,7 @@ def test_node_that_has_outlived_its_launcher_is_adopted(service):
     with UpProcess("--dir", str(service.directory), "--replicas", "1", *FAST, nodes=2, port=service.port) as up:
         service.fill()
         survivor = service.pid_of(0)
-        service.execute(0, "CONFIG SET", "save", "3600 1", "shutdown-timeout", 0)
+        service.execute(0, "CONFIG SET", "shutdown-on-sigterm", "save", "shutdown-timeout", 0)
         (blocker := service.directory / str(service.port) / "dump.rdb").mkdir()  # The node cannot save, and stays.
         os.kill(up.process.pid, signal.SIGKILL)
         until(lambda: not is_listening(service.port + 1), "the replica has ended")
@@ -463,6 +464,42 @@ def test_full_disk_is_reported_until_there_is_room(service, disk):
         assert "cannot write its append-only file" in service.up(status=2)
         disk.free()
         until(lambda: json.loads(run("status", "--json"))[0]["health"] == "healthy", "healthy")
+
+
+def fail_to_store(service, node):
+    """Send `node` a write that the full disk refuses, and wait until it has noticed that."""
+    with redis.Redis(port=service.port + node) as client:
+        client.connection_pool.get_connection().send_command("SET", "{06S}", bytes(100_000))  # The reply waits.
+        until(lambda: service.execute(node, "INFO", "persistence")["aof_last_write_status"] == "err", "failing")
+
+
+@for_both_modes
+def test_cluster_stops_on_a_disk_that_stays_full_and_loses_nothing(service, disk, mode):
+    service.create(*mode)
+    disk.fill()
+    fail_to_store(service, 0)
+    assert "Stopped" in service.down()
+    disk.free()
+    service.up()
+    assert service.count_keys() == len(KEYS)
+
+
+def test_retained_files_give_way_to_the_last_write_so_that_every_read_works(service, disk):
+    service.create()
+    with redis.RedisCluster("127.0.0.1", service.port) as cluster:
+        for _ in range(2):
+            cluster.set("{06S}", bytes(1 << 20))
+        cluster.delete("{06S}")
+    for node in (0, 3):
+        service.execute(node, "BGREWRITEAOF")
+        until(lambda node=node: not service.execute(node, "INFO", "persistence")["aof_rewrite_in_progress"], "rewritten")
+    disk.fill()
+    with suppress(redis.ResponseError):  # UNCOMMITTED, unless the files have given way in time.
+        service.execute(0, "SET", "{06S}", bytes(100_000))
+    until(lambda: json.loads(run("status", "--json"))[0]["health"] == "healthy", "healthy")
+    with redis.RedisCluster("127.0.0.1", service.port) as cluster:
+        assert cluster.strlen("{06S}") in (0, 100_000) and cluster.set("{06S}", 1)
+    assert service.count_keys() == len(KEYS)
 
 
 def test_synchronous_nodes_serve_reads_on_a_full_disk_and_recover_when_there_is_room(service, disk):
