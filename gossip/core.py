@@ -104,7 +104,7 @@ class GossipCore:
         self.inquiry_token = 0
         """Nonzero while this node only asks the members for its configuration, and ignores all else (`InquiryStatus`)."""
         self.suspects: dict[NodeId, Member] = {}
-        """All members that are PFAIL, plus any whose flag was cleared since the last tick."""
+        """All members that are PFAIL, plus any whose flag was cleared a moment ago (`Member.gossiped_until_ms`)."""
         self.rejection_log = RejectionLog()
         self.pending_fails: dict[NodeId, tuple[Member, Fail, BusLink, int]] = {}
         """Member named in a FAIL message that this node cannot confirm yet -> (sender, message, link, time received)."""

@@ -25,6 +25,8 @@ GOSSIP_SPREAD_MS = 2000
 """The time within which gossip nearly always reports that a member has answered other nodes."""
 MAX_VOTERS_NOTIFIED = 20
 """The most voters that are notified immediately of a new PFAIL."""
+WITHDRAWAL_PERIODS = 2
+"""For this many ping periods after a suspicion has ended, all gossip says so. A report otherwise lasts two node timeouts."""
 TICK_MS = 100
 TICKS_PER_RANDOM_PING = 10
 RANDOM_PING_CANDIDATES = 5
@@ -61,6 +63,8 @@ def _check_members(gossip: GossipCore, period_ms: int, now_ms: int) -> None:
     for member in gossip.members.all_members:
         flags = member.flags
         if flags & PFAIL:
+            member.gossiped_until_ms = now_ms + WITHDRAWAL_PERIODS * period_ms
+        if flags & PFAIL or now_ms < member.gossiped_until_ms:
             suspects[member.id] = member
         if not flags & (MYSELF | HANDSHAKE):
             if _check_member(gossip, member, period_ms, now_ms):

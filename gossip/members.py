@@ -143,6 +143,8 @@ class Member(Struct, eq=False):
     """When the last verified message arrived."""
     fail_since_ms: int = 0
     """When the FAIL flag was set."""
+    gossiped_until_ms: int = 0
+    """Until when this node's gossip includes it after a suspicion, which withdraws this node's failure report."""
     failure_reports: dict[NodeId, int] = field(default_factory=dict)
     """Voter that cannot reach this member -> when it last reported that."""
     reached_by: set[NodeId] = field(default_factory=set)

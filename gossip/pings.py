@@ -14,7 +14,7 @@ from functools import lru_cache
 from msgspec.structs import replace
 
 from hashslot.gossip.ids import NO_CLIENT_ADDRESS, ClientAddress, RandomSource, ShardId
-from hashslot.gossip.members import HANDSHAKE, LIGHT_HEADER, MYSELF, NOADDR, PFAIL, BusLink, Member, MemberTable
+from hashslot.gossip.members import FAIL, HANDSHAKE, LIGHT_HEADER, MYSELF, NOADDR, PFAIL, BusLink, Member, MemberTable
 from hashslot.gossip.messages import Extensions, GossipEntry, node_flags
 
 MIN_GOSSIP_ENTRIES = 3
@@ -66,12 +66,12 @@ def build_gossip_section(
     suspects: Collection[Member],
     wall_ahead_ms: int,
 ) -> tuple[GossipEntry, ...]:
-    """Return the gossip entries for a ping to `receiver` (None if not known yet): a random sample, plus all PFAIL members.
+    """Return the gossip entries for a ping to `receiver` (None if not known yet): a random sample, plus the suspects.
 
     A replica also gets the entry of its primary if that has failed.
 
     Args:
-        suspects: The members that may be PFAIL.
+        suspects: The members that are PFAIL, or have just been.
         wall_ahead_ms: The wall clock minus the clock of the members' times.
     """
     count = len(members)
@@ -79,9 +79,8 @@ def build_gossip_section(
     choose = _sample_adjacent_members if count > MAX_GOSSIP_ENTRIES * GOSSIP_DIVISOR else _sample_members
     chosen = choose(members, receiver, random, wanted) if wanted > 0 else []
     if suspects:
-        chosen += [
-            suspect for suspect in suspects if suspect.flags & (PFAIL | HANDSHAKE) == PFAIL and suspect is not receiver
-        ]
+        included = {receiver, *chosen}
+        chosen += [suspect for suspect in suspects if not suspect.flags & (FAIL | HANDSHAKE) and suspect not in included]
     primary = None if receiver is None else receiver.primary
     if primary is not None and primary.is_failed and primary not in chosen:
         chosen.append(primary)

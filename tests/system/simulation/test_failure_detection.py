@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from hashslot.cluster.health import rejoin_delay_ms
 from hashslot.gossip.cron import ping_period_ms
@@ -165,3 +166,27 @@ def test_pfail_nodes_are_gossiped_in_addition_to_the_random_sample() -> None:
         lambda: all(world.is_seen_by_all_as(node, "fail") for node in nodes[:8]), 2 * world.timeout_ms + SLACK_MS
     )
     assert not any(member.flags & PFAIL for node in nodes[8:] for member in node.cluster.members.values())
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_reports_from_a_partition_are_withdrawn_with_the_next_answers(seed: int) -> None:
+    """Liveness rule: A node gossips about each member that it has just stopped suspecting (`gossip/cron.py`). Otherwise its
+    reports outlive a partition, and one other voter's suspicion is then enough to flag a healthy primary as failed.
+    """
+    world, nodes = start_cluster(seed, count=12, replicas=3)
+    isolated, *others = nodes
+    voters = [node for node in others if node.cluster.myself.is_voter]
+    for node in others:
+        node.settings = replace(node.settings, replica_no_failover=True)
+        node.apply_effects(node.cluster.reconfigure(node.settings, node.now_ms))
+    world.network.tcp = True
+    world.network.partition([isolated.name], [node.name for node in others[1:]])
+
+    def count_reports() -> int:
+        return sum(isolated.id in member.failure_reports for member in voters[0].cluster.members.values())
+
+    world.run_until(lambda: count_reports() == len(others) - 1, 3 * world.timeout_ms)
+    world.network.heal()
+    world.run_until(lambda: not any(member.is_down for member in isolated.cluster.members.values()), world.timeout_ms)
+    world.run(2 * ping_period_ms(isolated.cluster.gossip))
+    assert count_reports() == 0
