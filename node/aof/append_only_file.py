@@ -70,6 +70,7 @@ class AppendOnlyFile:
         self.retention = AofRetention(core, self.directory, lambda: self.is_loadable)
         self.writer = AofWriter(core.io, self._on_writer_changed, latency.record)
         self.writer.on_progress = self._report_progress
+        self.retention.count_unwritten = lambda: self.writer.queued
         self.is_enabled = False
         """Whether the stream is being appended, or will be as soon as an incremental file exists."""
         self._is_recording = False

@@ -42,6 +42,8 @@ class AofRetention:
 
     def __init__(self, core: NodeCore, directory: AofDirectory, has_all_data: Callable[[], bool]) -> None:
         self._core, self._directory, self._has_all_data = core, directory, has_all_data
+        self.count_unwritten: Callable[[], int] = lambda: 0
+        """Returns how many bytes the AOF has yet to write. Reads may be waiting for them, so they need room too."""
         self._is_started = False
         self._seen_state: tuple[object, ...] = ()
         self._last_record: RoleRecord | None = None
@@ -143,7 +145,7 @@ class AofRetention:
         `entries` are all that is retained now. Raises: OSError.
         """
         sizes, disk = {path: _measure(path) for path in entries}, shutil.disk_usage(self._directory.path)
-        reserve = min(_RESERVE_BYTES, disk.total // 10) + 2 * self._directory.total_size()
+        reserve = min(_RESERVE_BYTES, disk.total // 10) + 2 * (self._directory.total_size() + self.count_unwritten())
         room = min(self._core.config.aof_retention_max_size, disk.free + sum(sizes.values()) - reserve)
         kept: set[Path] = set()
         for paths in units:
