@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.slots import key_slot
 from hashslot.verify.history import Outcome
+from tests.support.simulated.actors import Finding
 from tests.support.simulated.hosts import Host
 from tests.support.simulated.platform import SimulatedPlatform
 from tests.system.generated.copy_promises import CopyPromises, Takeover
@@ -27,7 +28,9 @@ _INTERVAL_S = 0.05
 class CopyWatcher:
     """Watches the members of one cluster on the simulated platform, and ends the run at the first finding."""
 
-    def __init__(self, world: World, platform: SimulatedPlatform, history: History) -> None:
+    def __init__(self, world: World, platform: SimulatedPlatform, history: History, damaged: Collection[Host] = ()) -> None:
+        """`damaged` always has the hosts whose files an operator has changed. No others may find theirs too old."""
+        self._damaged = damaged
         self._world = world
         self._platform = platform
         self._get_view = platform.get_cluster_view
@@ -143,6 +146,10 @@ class CopyWatcher:
         host = next((host for host in self._list_members() if host.name == name), None)
         if host is None:
             return
+        if "files are older than the cluster's record" in line:
+            self._world.counts["older files noticed"] += 1
+            if host not in self._damaged:
+                self._world.actors.report(Finding("false alarm", f"{name} has its own files, but has logged: {line}"))
         is_restarted_primary = self._get_view(host).myself.is_primary and self._has_only_files(host)
         if "Failover election won" in line or (is_restarted_primary and "Cluster state changed: ok" in line):
             self._on_takeover(host)

@@ -41,7 +41,7 @@ class Deployment:
         """The hosts that have lost any data or their membership in this round."""
         self._without_copy: set[Host] = set()
         self.old_copies: dict[Host, dict[Path, bytes]] = {}
-        """The snapshots of directories that the cluster can tell from the current ones."""
+        """The snapshots of directories that an operator will bring back."""
         self._restored: list[Host] = []
         platform.log_listeners.append(self._on_log)
         self._partitions = ExitStack()
@@ -118,6 +118,8 @@ class Deployment:
         running = [host for host in hosts if host.is_running]
         self._world.stop(running, number)
         for host in running:
+            if number == signal.SIGKILL:
+                self.promises.on_memory_lost(host.name)
             lacks_aof = (self._world.settings | self.own_settings.get(host, {})).get("appendonly") != "yes"
             if lacks_aof and number == signal.SIGKILL and not self.promises.is_synchronous:
                 # As in Redis, such a primary serves its last snapshot if no replica answers.
@@ -164,6 +166,7 @@ class Deployment:
 
     def _destroy_copy(self, host: Host) -> None:
         self._without_copy.add(host)
+        self.promises.on_memory_lost(host.name)
         self.damaged.append(host)
         values = self._read_values(host)
         for other in self._world.hosts:
@@ -210,17 +213,21 @@ class Deployment:
         return bool(hosts)
 
     def _on_log(self, name: str, line: str) -> None:
-        """Allow a restored primary to lose the values that only the stopped hosts have for which it has ended its wait.
+        """Allow a restored node to lose the values that only the stopped hosts have without which it begins to serve.
 
-        It cannot tell its files from those of an ordinary restart, after which it must serve without a failed replica.
+        Unless others know better, it cannot tell its files from those of an ordinary restart, after which it must serve
+        without a failed node.
         """
         restored = next((host for host in self._restored if host.name == name), None)
-        if restored is not None and "Serving this node's data without" in line:
+        if restored is None or not self.promises.may_serve_older_files(name):
+            return
+        is_elected = "Failover election won" in line and self.promises.is_synchronous
+        if is_elected or "Serving this node's data without" in line:
             self._restored.remove(restored)
-            absent = [host for host in self.list_stopped() if host.node_id in line]
+            absent = [host for host in self.list_stopped() if is_elected or host.node_id in line]
             values = set().union(*map(self._read_values, absent))
             self.promises.on_last_copy_destroyed(values.difference(*map(self._read_values, self._world.list_members())))
-        elif restored is not None and "Cluster state changed: ok" in line:
+        elif "Cluster state changed: ok" in line and self._platform.get_cluster_view(restored).myself.is_primary:
             self._restored.remove(restored)
 
     def damage_and_repair_aof(self, host: Host, random: Random) -> bool:

@@ -30,6 +30,12 @@ ROUNDS: dict[str, tuple[str | dict[str, int], ...]] = {
         "restore_directories",
         {"start_all_nodes": 1, "start_all_nodes_slowly": 1},
     ),
+    "older files": (
+        {"copy_primary_and_write": 2, "copy_replica_and_write": 1},
+        {"kill_shard": 3, "shut_down_all_nodes": 2, "kill_all_nodes": 1},
+        "restore_directories",
+        {"start_all_but_one_node": 4, "start_all_nodes": 1, "start_all_nodes_slowly": 1},
+    ),
     "disaster": (OUTAGES, "lose_shards", STARTS),
     "growth": (
         {"add_primary": 3, "add_replica": 1, "remove_shard": 1, "add_whole_shard": 1, "remove_whole_shard": 1},
@@ -41,7 +47,7 @@ ROUNDS: dict[str, tuple[str | dict[str, int], ...]] = {
     "return": ("partition_primary", "wait_for_failover", "forget_absent_nodes", "kill_primary", "heal_partitions"),
 }
 """The outline of each kind of round. An entry is a step, or the weights of the steps to choose from."""
-_ROUND_WEIGHTS = dict.fromkeys(ROUNDS, 1) | {"anything": 2, "damage": 4}
+_ROUND_WEIGHTS = dict.fromkeys(ROUNDS, 1) | {"anything": 2, "damage": 4, "older files": 2}
 _ROUND_COUNT = 4
 _EXTRA_STEP_CHANCE = 0.1
 _SNAPSHOTS_CHANCE = 0.4

@@ -2,6 +2,9 @@
 
 A value is *settled* if all nodes of its shard had it when the round began. In both modes, it must stay readable until its
 last copy is destroyed. In synchronous mode, so must the round's own values, unless the operator has given them up.
+
+A node on a restored directory may serve it in place of a stopped node with more. In synchronous mode, it may do so only if
+no other shard can know better: no heartbeat has followed the later writes, or a node that got one has since crashed.
 """
 
 from __future__ import annotations
@@ -27,6 +30,20 @@ class RoundPromises:
         ]
         self._destroyed: set[int] = set()
         self._given_up_s: dict[str, float] = {}
+        self._witnesses: dict[str, frozenset[str]] = {}
+        """By host, the hosts of the other shards, if all of them know that it has more than the copy of its directory."""
+
+    def on_copy_outdated(self, host: str, witnesses: Iterable[str]) -> None:
+        """Record that heartbeats have shown the `witnesses` a write that the copy of the directory of `host` lacks."""
+        self._witnesses[host] = frozenset(witnesses)
+
+    def on_memory_lost(self, host: str) -> None:
+        """Record that `host` has crashed or lost its files, and so may have forgotten the heartbeats."""
+        self._witnesses = {other: witnesses for other, witnesses in self._witnesses.items() if host not in witnesses}
+
+    def may_serve_older_files(self, host: str) -> bool:
+        """Return whether the cluster may take the restored directory of `host` for its latest."""
+        return not (self.is_synchronous and self._witnesses.get(host))
 
     def on_last_copy_destroyed(self, values: Collection[int]) -> None:
         self._destroyed.update(values)

@@ -21,6 +21,9 @@ from tests.system.generated.recorded_clients import KEYS, RecordedClient, build_
 from tests.system.generated.restart_sequences import RestartSequences
 from tests.system.generated.world import World
 
+_KEPT_DATA = ("discarded", "lost-writes")
+"""The errors of `check` that only point to data which a node has saved."""
+
 
 class OperatorRun:
     """One run, which needs the simulated platform."""
@@ -35,7 +38,7 @@ class OperatorRun:
         self._client = self._create_client(plan.seed)
         self._steps = OperatorSteps(world, self._operator, self._deployment, self._client, self._record)
         self._restarts = RestartSequences(world, self._client, self._deployment.stop, self._deployment.start)
-        self._copies = CopyWatcher(world, world.platform, self._history)
+        self._copies = CopyWatcher(world, world.platform, self._history, self._deployment.damaged)
         self._follower = AdviceFollower(world, self._operator, self._deployment, self._copies)
         # The tool meets broken clusters here, so its timeouts must pass on simulated time.
         time.monotonic = world.platform.loop.time
@@ -78,7 +81,7 @@ class OperatorRun:
         report = self._follower.follow_advice(random)
         self._retire_outsiders({node["id"] for node in report["nodes"]})
         report = self._follower.follow_advice(random)
-        if any(problem["severity"] == "error" and problem["kind"] != "discarded" for problem in report["problems"]):
+        if any(problem["severity"] == "error" and problem["kind"] not in _KEPT_DATA for problem in report["problems"]):
             raise Finding("no advice that helps", describe_report(report))
         with self._world.stop_clients():
             self._attempt_on_all_keys(Action.APPEND)

@@ -224,6 +224,23 @@ class OperatorSteps:
         self._record_shards()
         return True
 
+    def copy_primary_and_write(self) -> bool:
+        return self._copy_and_write(self._focus[0])
+
+    def copy_replica_and_write(self) -> bool:
+        return any(map(self._copy_and_write, self._choose(self._focus[1:])))
+
+    def _copy_and_write(self, host: Host) -> bool:
+        """Copy the directory of `host` in a healthy cluster, write to its shard, and usually let heartbeats follow."""
+        if self._taken:
+            return False
+        self._deployment.old_copies[host] = self._deployment.copy_directory(host)
+        if self._wait_for_service(self._focus_key, self._focus[:1], 1) and self._random.random() < 0.8:
+            self._world.actors.sleep(self._world.node_timeout_s)
+            witnesses = [other.name for shard in self._shards if shard is not self._focus for other in shard]
+            self._deployment.promises.on_copy_outdated(host.name, witnesses)
+        return True
+
     def restore_directories(self) -> bool:
         return self._deployment.restore_directories()
 

@@ -45,3 +45,14 @@ def test_override_excuses_only_the_earlier_writes_of_the_round_to_its_keys(key, 
     promises = begin_round()
     promises.on_data_given_up([key], at_s)
     assert list_lost(promises) == lost
+
+
+@pytest.mark.parametrize(
+    ("is_synchronous", "witnesses", "crashed", "may_serve"),
+    [(True, ["b", "c"], "a", False), (True, ["b", "c"], "c", True), (True, [], "a", True), (False, ["b"], "a", True)],
+)
+def test_older_files_are_excused_only_if_no_other_shard_knows_better(is_synchronous, witnesses, crashed, may_serve):
+    promises = begin_round(is_synchronous)
+    promises.on_copy_outdated("a", witnesses)
+    promises.on_memory_lost(crashed)
+    assert promises.may_serve_older_files("a") == may_serve
