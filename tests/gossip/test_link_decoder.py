@@ -5,7 +5,7 @@ from itertools import product
 from msgspec.structs import replace
 
 from hashslot.gossip.codec import LinkDecoder, LinkEncoder, decode, encode
-from hashslot.gossip.messages import BusHeader, Extensions, MessageType, NodeFlag, Ping
+from hashslot.gossip.messages import BusHeader, Extensions, MessageFlag, MessageType, NodeFlag, Ping
 
 HEADER = BusHeader("a" * 40, 7000, 17000, NodeFlag.PRIMARY, offset=5)
 FRAME = encode(Ping(MessageType.PING, HEADER, extensions=Extensions("host")))
@@ -29,8 +29,18 @@ def test_only_the_offset_may_differ():
     assert offsets == {5 ^ 128 << 8 * index for index in range(8)}
 
 
+def test_announced_durable_offset_may_differ_too():
+    header = replace(HEADER, message_flags=MessageFlag.HASHSLOT, durable_offset=3)
+    decoder = LinkDecoder()
+    decoder.decode(encode(Ping(MessageType.PING, header)))
+    for offset, durable_offset in ((6, 3), (6, 5), (2**63, 2**62), (7, 0)):
+        ping = Ping(MessageType.PING, replace(header, offset=offset, durable_offset=durable_offset))
+        assert decoder.recognize(encode(ping)) == ping
+
+
 def test_link_encoder_gives_the_same_frames_as_a_full_encoding():
     headers = [replace(HEADER, offset=offset) for offset in (0, 5, 2**63)] + [replace(HEADER, config_epoch=1)]
+    headers += [replace(HEADER, durable_offset=offset) for offset in (3, 2**62)]
     kinds, extensions = (MessageType.PING, MessageType.PONG), (Extensions(), Extensions("host"))
     pings = [Ping(kind, header, (), each) for kind, header, each in product(kinds, headers, extensions)]
     encoder = LinkEncoder()

@@ -352,6 +352,7 @@ def test_file_without_a_complete_vars_line_is_accepted(end: str) -> None:
         (me() + VARS.replace("\n", " unclaimed 5-4\n"), 2, "not a range within"),
         (me() + VARS.replace("\n", f" votes {A}:{B}\n"), 2, "not primary:replica:epoch"),
         (me() + VARS.replace("\n", " sync 1:1\n"), 2, "not a list of triples"),
+        (me() + VARS.replace("\n", f" sync 1:1:1 positions {A}:1:1\n"), 2, "not node:shard:epoch:offset"),
         (me() + VARS.replace("\n", " sync 1:1:1 voters 1:1\n"), 2, "not generation:number:shards"),
         (me() + VARS.replace("\n", f" sync 1:1:1 voters 1:1:{A},{A}\n"), 2, "not a sorted list of shard IDs"),
         *(

@@ -16,6 +16,8 @@ from hashslot.cli.main import main
 from hashslot.formats.aof_files import list_aof_files
 from hashslot.local.launching.start_requests import RunningLauncher
 from hashslot.local.records.run_directory import has_launcher
+from hashslot.node.replication.discarded import set_files_aside
+from hashslot.node.settings.config import Config
 from tests.support.faults.disks import SmallDisk
 from tests.support.processes.polling import until
 from tests.support.processes.ports import find_free_port_range, is_listening
@@ -387,11 +389,23 @@ def test_cluster_whose_last_node_ends_during_the_command_is_started(service, mon
     assert service.count_keys() == len(KEYS)
 
 
+def test_files_with_lost_writes_are_reported_until_they_are_moved(service, tmp_path):
+    service.create("--shards", 1, "--replicas", 1)
+    service.down()
+    config, directory = Config(), service.directory / str(service.port + 1)
+    config.load("dir", [str(directory)])
+    set_files_aside(config, 1, has_lost_writes=True)
+    assert "keeps files in discarded/ with writes that its shard lacks" in service.up(status=1)
+    service.assert_degraded("may have acknowledged")
+    (directory / "discarded").rename(tmp_path / "moved")
+    service.assert_complete(nodes=2)
+
+
 def test_node_that_has_outlived_its_launcher_is_adopted(service):
     with UpProcess("--dir", str(service.directory), "--replicas", "1", *FAST, nodes=2, port=service.port) as up:
         service.fill()
         survivor = service.pid_of(0)
-        service.execute(0, "CONFIG SET", "shutdown-on-sigterm", "save", "shutdown-timeout", 0)
+        service.execute(0, "CONFIG SET", "save", "3600 1", "shutdown-timeout", 0)
         (blocker := service.directory / str(service.port) / "dump.rdb").mkdir()  # The node cannot save, and stays.
         os.kill(up.process.pid, signal.SIGKILL)
         until(lambda: not is_listening(service.port + 1), "the replica has ended")
@@ -484,21 +498,33 @@ def test_cluster_stops_on_a_disk_that_stays_full_and_loses_nothing(service, disk
     assert service.count_keys() == len(KEYS)
 
 
-def test_retained_files_give_way_to_the_last_write_so_that_every_read_works(service, disk):
+@pytest.mark.parametrize("reason", ["SAVE", "no AOF"])
+def test_node_stays_on_a_full_disk_if_its_snapshot_is_requested_or_needed(service, disk, reason):
+    service.create("--async", "--shards", 1, "--replicas", 0)
+    if reason == "no AOF":
+        service.execute(0, "CONFIG SET", "appendonly", "no")
+    disk.fill()
+    with pytest.raises(redis.ResponseError, match="Errors trying to SHUTDOWN"):
+        service.execute(0, "SHUTDOWN", *(["SAVE"] if reason == "SAVE" else []))
+    disk.free()
+
+
+@pytest.mark.parametrize("size", [100_000, 2_500_000], ids=["small", "beyond the reserve"])
+def test_retained_files_give_way_to_the_last_write_so_that_every_read_works(service, disk, size):
     service.create()
-    with redis.RedisCluster("127.0.0.1", service.port) as cluster:
-        for _ in range(2):
-            cluster.set("{06S}", bytes(1 << 20))
-        cluster.delete("{06S}")
-    for node in (0, 3):
-        service.execute(node, "BGREWRITEAOF")
-        until(lambda node=node: not service.execute(node, "INFO", "persistence")["aof_rewrite_in_progress"], "rewritten")
+    for _ in range(6):
+        service.execute(0, "SET", "{06S}", bytes(1 << 20))
+        service.execute(0, "DEL", "{06S}")
+        for node in (0, 3):
+            service.execute(node, "BGREWRITEAOF")
+            until(lambda node=node: not service.execute(node, "INFO", "persistence")["aof_rewrite_in_progress"], "rewritten")
+    until(lambda: not any((service.directory / str(service.port + 3)).glob("*/retained/*.aof")), "the replica's are gone")
     disk.fill()
     with suppress(redis.ResponseError):  # UNCOMMITTED, unless the files have given way in time.
-        service.execute(0, "SET", "{06S}", bytes(100_000))
+        service.execute(0, "SET", "{06S}", bytes(size))
     until(lambda: json.loads(run("status", "--json"))[0]["health"] == "healthy", "healthy")
     with redis.RedisCluster("127.0.0.1", service.port) as cluster:
-        assert cluster.strlen("{06S}") in (0, 100_000) and cluster.set("{06S}", 1)
+        assert cluster.strlen("{06S}") in (0, size) and cluster.set("{06S}", 1)
     assert service.count_keys() == len(KEYS)
 
 

@@ -15,6 +15,7 @@ from click.testing import CliRunner
 
 from hashslot.cli.main import main
 from hashslot.cluster.slots import key_slot
+from hashslot.cluster.startup.nodes_conf import parse_nodes_conf
 from hashslot.node.aof import writer
 from hashslot.node.persistence.storage import get_written_aof_storage
 from tests.support.processes.cluster import ProcessCluster, tag_of
@@ -175,6 +176,40 @@ def test_primary_that_lost_its_files_is_replaced_by_its_in_sync_replica(tmp_path
         assert read(nodes, replica) == b"kept"
 
 
+@pytest.mark.parametrize("is_forced", [False, True])
+def test_primary_with_a_restored_directory_serves_it_only_after_a_takeover(tmp_path, is_forced):
+    with create_cluster(tmp_path, SYNC) as nodes:
+        primary, replica = find_roles(nodes)
+        witness, directory = nodes.primary_of(1), nodes.directory_of(primary)
+        write(nodes, primary, "old")
+        nodes.until_healthy()
+        shutil.copytree(directory, tmp_path / "copy")
+        write(nodes, primary, "new")
+        node_id, offset = nodes.execute(primary, "CLUSTER", "MYID").decode(), nodes.info(primary)["master_repl_offset"]
+
+        def is_announced():
+            nodes.execute(witness, "CLUSTER", "SAVECONFIG")
+            positions = parse_nodes_conf((nodes.directory_of(witness) / "nodes.conf").read_bytes()).sync.positions
+            return node_id in positions and positions[node_id].offset >= offset
+
+        until(is_announced, "announced")
+        nodes.kill(primary, replica)
+        shutil.rmtree(directory)
+        shutil.copytree(tmp_path / "copy", directory)
+        nodes.start(primary)
+        until(lambda: nodes.info(primary)["sync_state"] == "fenced", "fenced")
+        check = ["cluster", "check", "{}:{}".format(*nodes.addresses[witness])]
+        until(lambda: "CLUSTER FAILOVER TAKEOVER" in CliRunner().invoke(main, check).output, "advised")
+        if is_forced:
+            assert nodes.execute(primary, "CLUSTER", "FAILOVER", "TAKEOVER")
+            assert read(nodes, primary) == b"old"
+        nodes.start(replica)
+        nodes.until_healthy()
+        assert read(nodes, primary if is_forced else replica) == (b"old" if is_forced else b"new")
+        report = CliRunner().invoke(main, check)
+        assert (report.exit_code, "may have acknowledged" in report.output) == (int(is_forced), is_forced), report.output
+
+
 @pytest.mark.parametrize("chosen", ["primary", "replica"])
 def test_shard_that_lost_its_only_copy_waits_for_a_takeover(tmp_path, chosen):
     with create_cluster(tmp_path, SYNC) as nodes:
@@ -218,7 +253,9 @@ def test_writes_that_a_failover_discards_can_be_read_from_the_files_set_aside(tm
         nodes.until_healthy()
         assert nodes.execute(replica, "EXISTS", *keys) < len(keys)
         discarded = nodes.directory_of(primary) / "discarded"
-        assert f"may have writes that its primary lacks. Its files are kept in {discarded}" in nodes.read_log(primary)
+        assert f"may have acknowledged writes that its primary lacks. Its files are kept in {discarded}" in nodes.read_log(
+            primary
+        )
     shutil.copytree(discarded, tmp_path / "copy")
     with start("hashslot", tmp_path / "copy", "--appendonly", "yes", in_place=True) as standalone:
         assert standalone.client.exists(*keys) == len(keys)
