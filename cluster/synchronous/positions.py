@@ -8,6 +8,8 @@ replica copies them. Here the invariant is that **a node never returns with less
 - A restarted node announces nothing until it has been confirmed or has synced, and the others answer such pings with its
   position. If that is beyond its files, it continues as a node that has lost data (`failover/restarts.py`).
 
+If no node that answers has had a later heartbeat, the older files are served. `copies.find_gap` then reveals the loss.
+
 A position only qualifies the claim to hold a sync epoch. Whatever may rightly shorten a node's data, such as a full sync or
 a reboot without fsync, also ends that claim, so no announcement ever has to be withdrawn.
 """
