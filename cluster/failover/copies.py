@@ -99,8 +99,8 @@ def begin_history(core: ClusterCore, now_ms: int) -> None:
 def find_gap(core: ClusterCore, history: int, offset: int) -> Gap | None:
     """Return where this primary, whose data reaches `offset` of `history`, may lack acknowledged writes of its shard.
 
-    Returns None if it was elected from an in-sync set, because it then lacks only writes that were never committed. After
-    a restart, a takeover or an asynchronous failover, any write that it lacks may have been acknowledged.
+    Returns None if it was elected from an in-sync set after it had synced, because it then lacks only uncommitted writes.
+    If its copy comes from its files, a takeover or an asynchronous failover, any write may have been acknowledged.
     """
     own = core.history
     if not core.myself.owns_slots or own.has_all_acknowledged:

@@ -440,8 +440,9 @@ def promote(core: ClusterCore, primary: Member, now_ms: int, *, is_takeover: boo
     # A manual failover pauses only writes, and in a synchronous shard the former primary's reads must not be stale.
     is_synchronous = bool(sync_queries.get_required_epoch(core, core.myself))
     former_may_serve = not is_takeover and (is_synchronous if core.election.is_manual else core.election.overrides_lease)
+    has_synced = core.history.origin is DataOrigin.LIVE  # Files may be older than they seem.
     roles.become_primary(core)
-    core.history.has_all_acknowledged = is_synchronous
+    core.history.has_all_acknowledged = is_synchronous and has_synced
     core.assign_slots(bits, core.myself)
     if core.voters.current.shards:
         voter_list.refresh(core)

@@ -113,7 +113,7 @@ class DataHistory(Struct):
     continued_copy: tuple[int, int] = (0, 0)
     """The history number and the offset of this primary's data just before `own_number` began."""
     has_all_acknowledged: bool = False
-    """This process was last promoted by an election in an in-sync set, and no operator has forced it since."""
+    """This process had synced when it was last elected from an in-sync set, and no operator has forced it since."""
 
     def set_origin(self, origin: DataOrigin) -> None:
         """Record where this node's data now comes from, after checking that the change to `origin` is allowed."""

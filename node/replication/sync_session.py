@@ -332,7 +332,9 @@ class SyncSession:
             self.step = SyncStep.HEADER
             shared = next((value for name, value in pairwise(tokens[3:]) if name == "SHARED"), "")
             shared_offset = int(shared) if is_replication_offset(shared) else 0
-            events.append(FullResync(tokens[1], int(tokens[2]), "BEHIND" in tokens[3:], shared_offset, parse_gap(tokens[3:])))
+            events.append(
+                FullResync(tokens[1], int(tokens[2]), "BEHIND" in tokens[3:], shared_offset, parse_gap(tokens[3:]))
+            )
         elif tokens[0] == "+CONTINUE" and self._info.replid != "?":
             self.step = SyncStep.STREAM
             events.append(PartialResync(tokens[1] if len(tokens) > 1 and len(tokens[1]) == 40 else ""))

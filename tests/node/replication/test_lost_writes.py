@@ -41,9 +41,9 @@ def read_flags(shards, node_id):
     return b"cluster_files_set_aside:1" in info, b"cluster_lost_writes_set_aside:1" in info
 
 
-def restore_primary_after_write(shards, wait_ms):
-    """Copy the directory of ME, write, kill its shard `wait_ms` later, and start ME on the copy."""
-    directory = Path(shards.nodes[ME].settings["dir"])
+def restore_after_write(shards, node_id, wait_ms):
+    """Copy the directory of a node, write, kill its shard `wait_ms` later, and start that node on the copy."""
+    directory = Path(shards.nodes[node_id].settings["dir"])
     copy = shutil.copytree(directory, shards.create_directory() / "copy")
     known = [dict(each.node.cluster.sync.positions) for each in shards.nodes.values()]
     assert shards.pipeline(ME, f"SET {KEY} new") == [b"OK"]
@@ -54,27 +54,28 @@ def restore_primary_after_write(shards, wait_ms):
             member.node.cluster.sync.positions = positions  # As if no heartbeat had fallen into that moment.
     shutil.rmtree(directory)
     shutil.copytree(copy, directory)
-    shards.start_again(ME)
+    shards.start_again(node_id)
 
 
-def test_older_files_that_no_node_could_notice_leave_a_mark_on_the_replica():
+@pytest.mark.parametrize(("restored", "other"), [(ME, D), (D, ME)], ids=["primary", "replica"])
+def test_older_files_that_no_node_could_notice_leave_a_mark_on_the_other_copy(restored, other):
     shards = start_shards(is_synchronous=True)
-    restore_primary_after_write(shards, 0)
-    wait_for_service(shards, ME)
-    shards.start_again(D)
-    wait_for_replica(shards, D)
-    assert shards.pipeline(ME, f"GET {KEY}") == [b"old"]
-    assert read_flags(shards, D) == (True, True)
-    shards.start_again(D)
-    assert read_flags(shards, D) == (True, True)
-    shutil.rmtree(Path(shards.nodes[D].settings["dir"], "discarded", "appendonlydir"))
-    assert read_flags(shards, D) == (False, False)
+    restore_after_write(shards, restored, 0)
+    wait_for_service(shards, restored)
+    shards.start_again(other)
+    wait_for_replica(shards, other)
+    assert shards.pipeline(restored, f"GET {KEY}") == [b"old"]
+    assert read_flags(shards, other) == (True, True)
+    shards.start_again(other)
+    assert read_flags(shards, other) == (True, True)
+    shutil.rmtree(Path(shards.nodes[other].settings["dir"], "discarded", "appendonlydir"))
+    assert read_flags(shards, other) == (False, False)
 
 
 @pytest.mark.parametrize("is_forced", [False, True])
 def test_older_files_that_were_noticed_win_only_by_a_takeover(is_forced):
     shards = start_shards(is_synchronous=True)
-    restore_primary_after_write(shards, 1000)
+    restore_after_write(shards, ME, 1000)
     shards.advance(20_000)
     assert shards.nodes[ME].info("sync_state") == "fenced"
     if is_forced:

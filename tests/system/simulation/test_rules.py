@@ -206,7 +206,8 @@ DISABLED = {
     "test_removed_replica_is_not_elected": [returning(sync_queries, "is_in_sync", True)],
     "test_primary_that_lost_its_data_waits_without_limit": [returning(sync_epochs, "_passes_fence", True)],
     "test_node_that_restarts_without_its_data_leaves_the_set": [
-        without(sync_epochs, "on_loading_done", "set(sync.storage.split()).isdisjoint(sources)", "False")
+        without(sync_epochs, "on_loading_done", "set(sync.storage.split()).isdisjoint(sources)", "False"),
+        returning(positions, "take_unmet_reminder", None),
     ],
     "test_replica_does_not_copy_a_primary_of_an_earlier_epoch": [returning(in_sync_set, "may_sync_from_primary", True)],
     "test_replica_in_a_full_sync_is_not_elected": [without(in_sync_set, "on_sync_accepted", "(is_full or ", "(")],
