@@ -107,10 +107,13 @@ def prepare_member(arguments: Sequence[str], variables: Variables) -> list[str]:
     """Write the nodes.conf of one of HASHSLOT_MEMBERS or of a node added to them, and return its node's command line."""
     # Imported late, because it delays the start of a single server.
     from deploy.image.member_mode import complete_mode, expand_options, parse_options
+    from hashslot.node.aof.room import make_room_for_start
 
     environ = variables.remaining
     directory = Path(environ.get("HASHSLOT_DIR") or "/data")
     leave_root(directory, arguments, environ)
+    if notice := make_room_for_start([directory]):
+        print(f"hashslot: {notice}", file=sys.stderr)
     hostname = socket.gethostname()
     config = members.read_container_config(environ, hostname)
     if is_new := not members.has_nodes_conf(directory):

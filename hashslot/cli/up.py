@@ -48,6 +48,8 @@ def run_up(given: dict[str, Any], options: Sequence[str], flags: Sequence[str], 
     reserve_standard_descriptors()
     directory, arguments = given["directory"], [*flags, *options]
     try:
+        if directory:
+            _make_room(directory)
         if directory and has_launcher(directory):
             with suppress(LauncherExited):  # The cluster is then started like any that has stopped.
                 _complete_running_cluster(_build_launch_options(options, **given), arguments, detach, as_json)
@@ -59,6 +61,14 @@ def run_up(given: dict[str, Any], options: Sequence[str], flags: Sequence[str], 
             _run_cluster(_build_launch_options(options, **given), given["control_port"], as_json)
     except (LaunchError, LocalServerError) as error:
         _fail(error)
+
+
+def _make_room(directory: Path) -> None:
+    """Delete retained AOFs if the disk of the cluster in `directory` is too full for a start, and say so."""
+    from hashslot.node.aof.room import make_room_for_start
+
+    if notice := make_room_for_start(path.parent for path in directory.glob("*/nodes.conf")):
+        echo(f"Warning: {notice}", err=True)
 
 
 def _fail(error: Exception) -> NoReturn:

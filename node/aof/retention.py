@@ -11,7 +11,7 @@ import shutil
 import threading
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from itertools import pairwise
+from itertools import accumulate, pairwise
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -19,14 +19,8 @@ from msgspec.structs import replace
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.slots import slots_to_ranges
 from hashslot.node.aof.directory import AofDirectory
-from hashslot.node.aof.retained_files import (
-    REMOVED_NODE_PREFIX,
-    ROLES_FILE,
-    Generation,
-    RoleRecord,
-    list_generations,
-    read_roles,
-)
+from hashslot.node.aof.retained_files import ROLES_FILE, Generation, RoleRecord, list_generations, read_roles
+from hashslot.node.aof.room import RetainedAof, delete_until_free, list_retained_aofs
 from hashslot.node.base.files import fsync_directory, sync_path, write_atomically
 from hashslot.node.base.logs import log
 from hashslot.node.state.core import NodeCore
@@ -123,38 +117,21 @@ class AofRetention:
 
     def _delete_unneeded_files(self, now_s: int) -> None:
         """Do the work of `_prune`. Raises: OSError."""
-        directory, retained = self._directory, self._directory.retained_path
-        entries = [path for path in retained.iterdir() if not path.name.startswith(ROLES_FILE)]
-        records, oldest_s = read_roles(directory.path), now_s - self._core.config.aof_retention
-        generations = list_generations(directory.path)
-        useful = [each for each in generations if each.manifest_path in entries and _was_primary(records, each)]
-        units = [(each.end_s, [each.manifest_path, *each.files]) for each in useful]
-        units += [(path.stat().st_mtime, [path]) for path in entries if path.name.startswith(REMOVED_NODE_PREFIX)]
-        kept = self._select_fitting([paths for end_s, paths in sorted(units, reverse=True) if end_s > oldest_s], entries)
-        for path in set(entries) - kept:
-            if path.is_dir():
-                shutil.rmtree(path)
-            else:
-                path.unlink()
-        if len(kept) < len(entries):
+        directory, config = self._directory, self._core.config
+        records, generations = read_roles(directory.path), list_generations(directory.path)
+        useful = list_retained_aofs(directory.path, [each for each in generations if _was_primary(records, each)])
+        wanted = [aof for aof in useful if aof.end_s > now_s - config.aof_retention]
+        sizes = accumulate(aof.measure() for aof in reversed(wanted))
+        fitting = wanted[sum(size > config.aof_retention_max_size for size in sizes) :]
+        entries = {path for path in directory.retained_path.iterdir() if not path.name.startswith(ROLES_FILE)}
+        unneeded = entries.difference(*(aof.paths for aof in fitting))
+        RetainedAof(0, list(unneeded)).delete()
+        reserve = min(_RESERVE_BYTES, shutil.disk_usage(directory.path).total // 10) + 2 * (directory.total_size() + self.count_unwritten())
+        deleted_early = len(wanted) - len(fitting) + delete_until_free(fitting, directory.path, reserve)
+        if deleted_early:
+            log.warning("Deleting retained AOF files early, to keep aof-retention-max-size and room on the disk.")
+        if unneeded or deleted_early:
             self._shorten_records(min((each.start_s for each in generations if each.manifest_path.exists()), default=0))
-
-    def _select_fitting(self, units: Sequence[list[Path]], entries: Sequence[Path]) -> set[Path]:
-        """Return the paths of the first `units` that fit `aof-retention-max-size`, and leave enough of the disk free.
-
-        `entries` are all that is retained now. Raises: OSError.
-        """
-        sizes, disk = {path: _measure(path) for path in entries}, shutil.disk_usage(self._directory.path)
-        reserve = min(_RESERVE_BYTES, disk.total // 10) + 2 * (self._directory.total_size() + self.count_unwritten())
-        room = min(self._core.config.aof_retention_max_size, disk.free + sum(sizes.values()) - reserve)
-        kept: set[Path] = set()
-        for paths in units:
-            room -= sum(sizes.get(path, 0) for path in paths)
-            if room < 0:
-                log.warning("Deleting retained AOF files early, to keep aof-retention-max-size and room on the disk.")
-                break
-            kept.update(path for path in paths if path in sizes)
-        return kept
 
     def _shorten_records(self, start_s: int) -> None:
         """Drop the changes of slots before `start_s`. Changes of role stay, or a former primary would seem current."""
@@ -189,11 +166,6 @@ def _was_primary(records: Sequence[RoleRecord], generation: Generation) -> bool:
     earlier = [record for record in records if record.time_ms <= generation.start_s * 1000]
     during = [record for record in records[len(earlier) :] if record.time_ms <= generation.end_s * 1000]
     return any(record.shard for record in (*earlier[-1:], *during))
-
-
-def _measure(path: Path) -> int:
-    """Return the size of the file or directory tree at `path`. Raises: OSError."""
-    return sum(each.stat().st_size for each in (path, *path.rglob("*")))
 
 
 def _sync_with_directories(path: Path) -> None:

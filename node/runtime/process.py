@@ -28,6 +28,7 @@ from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.access.file import AclFileError
 from hashslot.node.aof.directory import AofDirectory
 from hashslot.node.aof.locking import is_aof_locked, lock_aof
+from hashslot.node.aof.room import make_room_for_start
 from hashslot.node.base import logs
 from hashslot.node.base.cpu_affinity import set_cpu_affinity
 from hashslot.node.base.files import LockHeldError, acquire_lock
@@ -198,6 +199,8 @@ def _create_server(config: Config, arguments: Sequence[str], early_sockets: Clie
     if warning := describe_ineffective_settings(config):
         log.warning("%s", warning)
     _log_target(config)
+    if config.cluster_enabled and (notice := make_room_for_start([Path(config.dir)])):
+        log.warning("%s", notice)
     if config.keep_changes:
         try:
             kept_settings.keep_memory_settings(config)

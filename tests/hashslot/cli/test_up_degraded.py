@@ -542,7 +542,7 @@ def test_synchronous_nodes_serve_reads_on_a_full_disk_and_recover_when_there_is_
 
 
 def test_start_on_a_full_disk_names_the_cause(service, disk):
-    service.create("--shards", 1, "--replicas", 1)
+    service.create("--shards", 1, "--replicas", 1, "--aof-retention", 0)  # Nothing may be deleted to make room.
     service.kill(1)
     disk.fill()
     assert "No space left on device" in service.up(status=2)
