@@ -160,7 +160,7 @@ class DirectAppend(DirectAppendFields):
         self.sync = sync
         """The function that fsyncs the file's descriptor, or None if writes need no fsync."""
         self.until_ms = until_ms
-        """The Unix time from which the file needs an annotation. So it does if the stream has another ID."""
+        """The end of the second that has a timestamp. Another second needs an annotation, as does another stream ID."""
         self.report_ms = report_ms
         """An append that takes this long must be reported to `AofWriter.on_slow_direct_append`."""
 

@@ -1,5 +1,7 @@
 # Appends the replication stream to the AOF without Python, while `AofWriter.direct` (node/aof/writer.py) allows it.
 
+from libc.stdint cimport INT64_MAX
+
 
 @cython.final
 cdef class DirectAof:
@@ -15,7 +17,10 @@ cdef class DirectAof:
         if self.replication.recorder is None:
             return True
         cdef DirectAppendFields direct = self.writer.direct
-        if direct is None or self.service.engine.call.now_ms >= direct.until_ms:
+        if direct is None:
+            return False
+        cdef int64_t remaining_ms = direct.until_ms - self.service.engine.call.now_ms
+        if remaining_ms <= 0 or (remaining_ms > 1000 and direct.until_ms != INT64_MAX):  # The clock may have gone back.
             return False
         if direct.replication_id is not self.replication.id and direct.replication_id != self.replication.id:
             return False
