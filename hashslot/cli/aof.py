@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import re
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack
 from pathlib import Path
-from typing import BinaryIO, NoReturn
+from typing import NoReturn
 
 import click
 
@@ -15,14 +16,11 @@ from hashslot.formats.printing import echo
 from hashslot.node.aof import length_record
 from hashslot.node.aof.file_format import CorruptAofError, explain_converted_line_ends
 from hashslot.node.aof.locking import is_aof_locked
+from hashslot.node.aof.reader import AofReader, find_cut
+from hashslot.node.aof.retained_files import read_creation_time_s
 from hashslot.node.base.files import sync_path
 from hashslot.node.binary.errors import RdbError
-from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.protocol.errors import ProtocolError
-from hashslot.node.replication.stream_parser import StreamParser
-
-_READ_BYTES = 1 << 20
-
 
 _AOF_FILE_NAME = re.compile(r"(.+?)(\.\d+\.(base|incr)\.\w+)?")
 
@@ -43,17 +41,14 @@ def check_file(path: Path, on_progress: Callable[[int], None] = lambda size: Non
     Raises: CorruptAofError with `args` (reason, length of the valid prefix).
     """
     with path.open("rb") as file:
-        valid_bytes = 0
-        parser = StreamParser()
-        if file.read(5) in (b"REDIS", b"VALKE"):
-            file.seek(0)
-            valid_bytes = _check_rdb_preamble(file, parser, on_progress)
-        else:
-            file.seek(0)
-        count = depth = 0
-        offset = requests_offset = valid_bytes
         try:
-            for args, raw in _iter_requests(file, parser, on_progress):
+            reader = AofReader(file, on_progress)
+        except RdbError as error:
+            raise CorruptAofError(f"invalid RDB data: {error}", 0) from None
+        count = depth = 0
+        offset = valid_bytes = reader.requests_offset
+        try:
+            for args, raw in reader.iter_requests():
                 if raw[:1] not in (b"*", b"#") or not args:
                     raise CorruptAofError("expected the start of a request", valid_bytes)
                 offset += len(raw)
@@ -62,7 +57,7 @@ def check_file(path: Path, on_progress: Callable[[int], None] = lambda size: Non
                 if not depth:
                     valid_bytes = offset
         except ProtocolError as error:
-            if conversion := explain_converted_line_ends(file, requests_offset):
+            if conversion := explain_converted_line_ends(file, reader.requests_offset):
                 raise _ConvertedAofError(conversion, valid_bytes) from None
             raise CorruptAofError(error.text, valid_bytes) from None
         if offset < path.stat().st_size or depth:
@@ -70,42 +65,6 @@ def check_file(path: Path, on_progress: Callable[[int], None] = lambda size: Non
                 "the file ends in the middle of a " + ("transaction" if depth else "request"), valid_bytes
             )
     return count
-
-
-def _check_rdb_preamble(file: BinaryIO, parser: StreamParser, on_progress: Callable[[int], None]) -> int:
-    """Parse the RDB preamble at the start of the AOF `file`, and return the preamble's length in bytes.
-
-    Bytes read past its end are fed to `parser`, which parses the commands that follow. `on_progress` is called with the
-    size of each chunk that is read.
-
-    Raises: CorruptAofError if the RDB data is invalid.
-    """
-    reader = RdbReader()
-    try:
-        while not reader.finished and (chunk := file.read(_READ_BYTES)):
-            reader.feed(chunk)
-            on_progress(len(chunk))
-        reader.close()
-    except RdbError as error:
-        raise CorruptAofError(f"invalid RDB data: {error}", 0) from None
-    parser.feed(reader.leftover)
-    return reader.offset
-
-
-def _iter_requests(
-    file: BinaryIO, parser: StreamParser, on_progress: Callable[[int], None]
-) -> Iterator[tuple[list[bytes], bytes]]:
-    """Feed the rest of the AOF `file` to `parser`, and yield the arguments and raw bytes of each complete request.
-
-    `on_progress` is called with the size of each chunk that is read.
-    """
-    while True:
-        while (request := parser.next_request()) is not None:
-            yield request
-        if not (chunk := file.read(_READ_BYTES)):
-            return
-        on_progress(len(chunk))
-        parser.feed(chunk)
 
 
 @click.group(context_settings={"help_option_names": ["-h", "--help"]})
@@ -120,7 +79,14 @@ def aof() -> None:
     is_flag=True,
     help="Truncate the last file after its last complete request. The removed bytes are saved to a backup file.",
 )
-def check(path: Path, fix: bool) -> None:
+@click.option(
+    "--truncate-to-timestamp",
+    "timestamp",
+    type=click.IntRange(0),
+    metavar="UNIX_TIME",
+    help="Remove the writes after this second from the last file, and save them to a backup file.",
+)
+def check(path: Path, fix: bool, timestamp: int | None) -> None:
     """Verify an append-only file and report where it is damaged.
 
     PATH is a manifest, the directory that contains it, or a single file. Stop the server that uses it first. The exit
@@ -131,6 +97,9 @@ def check(path: Path, fix: bool) -> None:
         size = sum(file.stat().st_size for file in paths)
     except (CorruptAofError, OSError) as error:
         _exit_with_error(f"{path}: {error.strerror if isinstance(error, OSError) else error}")
+    if timestamp is not None:
+        _truncate_to_timestamp(paths, timestamp)
+        return
     with click.progressbar(length=size, label="Reading", file=sys.stderr) as progress:
         for file in paths:
             try:
@@ -157,6 +126,27 @@ def check(path: Path, fix: bool) -> None:
                 _repair_file(file, valid_bytes)
                 return
             echo(f"{file}: valid, {count} requests")
+
+
+def _truncate_to_timestamp(paths: Sequence[Path], last_s: int) -> None:
+    """Remove the writes after the second `last_s` from the AOF with the files `paths`. Exit with status 1 if that fails."""
+    try:
+        with ExitStack() as stack:
+            files = [stack.enter_context(path.open("rb")) for path in paths if path.suffix != ".rdb"]
+            first_s, cut = find_cut(files, last_s + 1)
+        base_s = read_creation_time_s(paths[0])
+    except (CorruptAofError, OSError) as error:
+        _exit_with_error(f"{paths[-1]}: {error.strerror if isinstance(error, OSError) else error}")
+    if first_s is None:
+        _exit_with_error("This AOF has no timestamps. They come from aof-timestamp-enabled.")
+    if base_s > last_s or (cut is not None and cut[0] is not files[-1]):
+        _exit_with_error("An earlier file has later writes, and only the last file can be truncated.")
+    if cut is None:
+        echo(f"{paths[-1]} has no later writes.")
+    elif _is_in_use(paths[-1]):
+        _exit_with_error("A running server is using this file. Stop it first.")
+    else:
+        _repair_file(paths[-1], cut[1])
 
 
 def _repair_file(path: Path, valid_bytes: int) -> None:

@@ -55,3 +55,14 @@ def test_fix_refuses_damage_that_truncation_cannot_repair(tmp_path: Path) -> Non
     assert base.read_bytes() == data[:-9] + b"x" + data[-8:]
     (tmp_path / "empty").mkdir()
     assert "the directory contains no manifest" in run_check(str(tmp_path / "empty")).output
+
+
+@pytest.mark.parametrize(
+    ("seconds", "kept", "text"),
+    [((5, 10, 11), 2, "was truncated"), ((5, 10), 2, "no later writes"), ((5, 11, 10), 3, "clock was set back")],
+)
+def test_writes_after_a_timestamp_are_removed(tmp_path: Path, seconds: tuple[int, ...], kept: int, text: str) -> None:
+    writes = [b"#TS:%d\r\n*3\r\n$3\r\nSET\r\n$1\r\na\r\n$10\r\n\r\n#TS:99\r\n\r\n" % second for second in seconds]
+    (path := tmp_path / "appendonly.aof").write_bytes(b"".join(writes))
+    assert text in run_check("--truncate-to-timestamp", "10", str(path)).output
+    assert path.read_bytes() == b"".join(writes[:kept])
