@@ -58,6 +58,13 @@ groups:
           summary: "The primary {{ $labels.instance }} refuses writes."
           description: Run `hashslot cluster check`. It says whether the cause is the disk, too few replicas or maxmemory.
 
+      - alert: HashslotUndoWindowShort
+        expr: redis_cluster_undo_window_short{job="hashslot"} == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has deleted retained AOFs early, so less can be undone than aof-retention says."
+          description: Make room on its disk, raise aof-retention-max-size if that is set, or lower aof-retention.
+
       - alert: HashslotDirectoryDeleted
         expr: redis_cluster_dir_deleted{job="hashslot"} == 1
         labels: {severity: critical}

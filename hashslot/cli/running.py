@@ -124,6 +124,8 @@ def _print_statuses(checked: Sequence[tuple[RunningServer, HealthSummary]]) -> N
             echo(f"{server.url}: {summary.reason}.")
         for line in format_remedies(summary.remedies):
             echo(line)
+        for warning in summary.warnings:
+            echo(f"{server.url}: {warning}.")
         if since := _find_restorable_since(server):
             echo(f"{server.url}: `hashslot cluster restore --until` can go back to {since}.")
 

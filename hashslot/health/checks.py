@@ -22,6 +22,7 @@ KeyCounts = Mapping[NodeId, Mapping[int, int]]
 """Node -> slot -> number of keys, for the reachable primaries and the slots that were queried. Counts of 0 are omitted."""
 
 MAX_RANGES_SHOWN = 8
+SHORT_UNDO_WINDOW = "undo-window"
 AOF_ERROR = "cannot write its append-only file, so its shard refuses writes or lacks a durable copy"
 """Follows the name of a node."""
 _WRITE_ERROR_ADVICE = {
@@ -81,6 +82,7 @@ def find_problems(observed: ObservedCluster, keys: KeyCounts | None = None) -> l
         *_check_open_slots(observed),
         *_check_cluster_state(observed),
         *_check_storage(observed),
+        *_check_undo_windows(observed),
         *_check_refused_writes(observed),
         *_check_epochs(observed),
         *_check_replicas(observed),
@@ -253,6 +255,15 @@ def _check_storage(observed: ObservedCluster) -> Iterator[Problem]:
             text = f"{member.name} keeps old data files in discarded/, which may have writes that its shard has given up"
             advice_to_read = "to read them, start a standalone node on a copy; then delete the RDB files and AOFs there"
             yield Problem("set-aside", text, advice_to_read, Severity.WARNING, nodes=(member.id,))
+
+
+def _check_undo_windows(observed: ObservedCluster) -> Iterator[Problem]:
+    """Yield a warning for each node that has deleted retained AOFs before `aof-retention` had passed."""
+    for member in observed.reachable_nodes:
+        if (window_s := member.short_undo_window_s) is not None:
+            text = f"{member.name} has deleted retained AOFs early, so `restore --until` reaches back only {window_s:,} s"
+            advice = "make room on its disk, raise aof-retention-max-size if that is set, or lower aof-retention"
+            yield Problem(SHORT_UNDO_WINDOW, text, advice, Severity.WARNING, nodes=(member.id,))
 
 
 def _check_refused_writes(observed: ObservedCluster) -> Iterator[Problem]:

@@ -197,6 +197,8 @@ class ObservedNode(Struct, frozen=True):
     """Whether it keeps the files of data that a full sync has replaced."""
     has_lost_writes_set_aside: bool = False
     """Whether those have writes that its shard lacks, and may have acknowledged. `discarded.py` reports that."""
+    short_undo_window_s: int | None = None
+    """How far its retained AOFs reach back, if it has had to delete some early."""
     has_aof_error: bool = False
     """Whether its last write to the append-only file has failed."""
     has_snapshot_error: bool = False
@@ -294,6 +296,7 @@ def build_observed_node(host: HostPort, view: NodesReply, fields: Mapping[str, s
     """Build the `ObservedNode` for `host` from its CLUSTER NODES reply `view` and its INFO and CLUSTER INFO `fields`."""
     kind = get_server_name(fields)
     version = fields.get(f"{kind}_version") or fields.get("redis_version", "")
+    is_undo_window_short = fields.get("cluster_undo_window_short") == "1"
     link_status = "syncing" if fields.get("master_sync_in_progress") == "1" else fields.get("master_link_status", "")
     return ObservedNode(
         entry=view.nodes[view.myself],
@@ -315,6 +318,7 @@ def build_observed_node(host: HostPort, view: NodesReply, fields: Mapping[str, s
         is_directory_deleted=fields.get("dir_deleted") == "1",
         has_lost_writes_set_aside=fields.get("cluster_lost_writes_set_aside") == "1",
         has_files_set_aside=fields.get("cluster_files_set_aside") == "1",
+        short_undo_window_s=int(fields["cluster_undo_window_seconds"]) if is_undo_window_short else None,
         has_aof_error=has_aof_error(fields),
         has_snapshot_error=fields.get("rdb_last_bgsave_status") == "err",
         down_reason=parse_down_reason(fields),

@@ -8,7 +8,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from hashslot.formats.host_port import HostPort
-from hashslot.health.checks import AOF_ERROR, Problem, find_problems
+from hashslot.health.checks import AOF_ERROR, SHORT_UNDO_WINDOW, Problem, find_problems
 from hashslot.health.discarded import DiscardedListing
 from hashslot.health.node_status import TLS_REFUSAL, StatusFields, explain_not_ready, explain_not_serving
 from hashslot.health.observed import (
@@ -45,6 +45,8 @@ class HealthSummary(Struct, frozen=True):
     remedies: Sequence[Remedy] = ()
     removed: Sequence[tuple[str, int]] = ()
     """The addresses of the queried nodes that have left the cluster."""
+    warnings: Sequence[str] = ()
+    """What a user should know although the cluster is healthy."""
 
 
 def summarize_health(
@@ -69,7 +71,8 @@ def summarize_health(
     verdict = judge_cluster(observed, [*find_problems(observed), *problems], discarded)
     ports = {member.host.port for member in observed.members.values()}
     removed = [(host, port) for host, port in statuses if port not in ports]
-    return HealthSummary(verdict.health, _explain_causes(observed, verdict.causes), verdict.remedies, removed)
+    warnings = [problem.text for problem in verdict.problems if problem.kind == SHORT_UNDO_WINDOW]
+    return HealthSummary(verdict.health, _explain_causes(observed, verdict.causes), verdict.remedies, removed, warnings)
 
 
 def build_observed_cluster(statuses: Mapping[tuple[str, int], StatusFields]) -> ObservedCluster:

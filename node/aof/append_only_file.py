@@ -20,6 +20,7 @@ from hashslot.node.aof.directory import AofDirectory
 from hashslot.node.aof.file_format import TIMESTAMP_PREFIX, ReplicationPosition, encode_select
 from hashslot.node.aof.retention import AofRetention
 from hashslot.node.aof.rewrite import AofRewrite, write_base_blocking
+from hashslot.node.aof.role_log import RoleLog
 from hashslot.node.aof.writer import STALLED_DISK, AofWriter, IncrementFile
 from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.binary.errors import LoadError
@@ -67,7 +68,9 @@ class AppendOnlyFile:
         """
         self._core, self._replication, self._rdb_saver, self._reply_gate = core, replication, rdb_saver, reply_gate
         self.directory = AofDirectory(core.config)
-        self.retention = AofRetention(core, self.directory, lambda: self.is_loadable)
+        self._open_file = ""
+        self.roles = RoleLog(core, self.directory, replication, lambda: self._open_file if self.is_loadable else "")
+        self.retention = AofRetention(core, self.directory, self.roles)
         self.writer = AofWriter(core.io, self._on_writer_changed, latency.record)
         self.writer.on_progress = self._report_progress
         self.retention.count_unwritten = lambda: self.writer.queued
@@ -167,6 +170,7 @@ class AppendOnlyFile:
         offset = replication.offset
         if self._writes_timestamps and self._core.now_ms // 1000 != self._last_timestamp_s:
             self._last_timestamp_s = self._core.now_ms // 1000
+            self.roles.record_time(max(0, offset - tail.appended_offset))
             tail.append(b"%b%d\r\n" % (TIMESTAMP_PREFIX, self._last_timestamp_s), offset)
         self._recorded_id = replication.id
         tail.append(data, offset)
@@ -379,6 +383,8 @@ class AppendOnlyFile:
         select = encode_select(replication.stream_database) if increment.is_empty else b""
         self.writer.append(select + self._position_annotation(offset), offset)
         self.writer.flush()
+        self._open_file = increment.path.name
+        self.roles.record_role()
 
     def _on_appendonly_changed(self, enable: bool) -> str | None:
         """Switch the AOF on (which starts a rewrite) or off, for CONFIG SET appendonly.
@@ -434,6 +440,7 @@ class AppendOnlyFile:
         if not self.is_enabled or not self._rdb_saver.can_save:
             return
         self._replication.flush()
+        self.roles.record_time()
         rewrite, self.current_rewrite = self.current_rewrite, None
         if rewrite is not None:
             rewrite.abort()
@@ -491,7 +498,7 @@ class AppendOnlyFile:
             error = error or "the rewrite after a full sync has failed"
         self.write_error = f"MISCONF Errors writing to the AOF file: {error}" if error else ""
         core.flags.set(SlowPathFlags.AOF_FAILED, bool(error))
-        self.retention.record_role()
+        self.roles.record_role()
         if not self._is_complete:
             self._reply_gate.on_fsync(_NOTHING_FSYNCED)
         elif self.writer.has_base:
@@ -573,7 +580,7 @@ class AppendOnlyFile:
             self.lacks_synced_data = False
             self._report_storage()  # Before any reply, or a restart would not trust the files that have its write.
             self.writer.on_base_written()
-            self.retention.record_role()
+            self.roles.record_role()
         manifest, directory = self.directory.manifest, self.directory
         self._measure_size()
         directory.manifest = manifest.without_history()

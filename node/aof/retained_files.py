@@ -1,11 +1,12 @@
 """The files from which a cluster's past can be restored, in the directory `retained` of each AOF. Performs I/O: files.
 
-    appendonlydir/retained/roles.jsonl                  a `RoleRecord` for each change of the node's role or slots
+    appendonlydir/retained/roles.jsonl                  a `RoleRecord` for each change of the node's role, slots or file
                            1798000000.3.generation      the manifest of an AOF that a rewrite replaced at that Unix time
                            appendonly.aof.3.base.rdb    the files that such manifests list
                            removed-ID/                  the AOF directory of a node that has left the cluster
 
-An AOF's timestamps give the node's data at any second, and the records say which node's data counted for each slot.
+An AOF's timestamps give the node's data at any second, and the records say which node's data counted for each slot, in
+which of its files, and between which replication offsets (`role_log.py`).
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from pathlib import Path
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from hashslot.cluster.slots import SlotRange
 from hashslot.node.aof.file_format import read_file_fields
@@ -25,10 +27,11 @@ RETAINED_DIRECTORY = "retained"
 ROLES_FILE = "roles.jsonl"
 GENERATION_SUFFIX = ".generation"
 REMOVED_NODE_PREFIX = "removed-"
+_LONGEST = 1 << 63
 
 
 class RoleRecord(Struct, frozen=True, omit_defaults=True):
-    """A node's part in its cluster, from `time_ms` on. A replica has only the time.
+    """A node's part in its cluster, from `time_ms` on. A replica has only the time and the offset.
 
     Attributes:
         shard: The shard whose primary the node is.
@@ -36,6 +39,11 @@ class RoleRecord(Struct, frozen=True, omit_defaults=True):
         importing: The slots that it imports key by key. It has the only copy of some of their keys.
         incoming: The slots that it imports atomically. It has all their keys once their owner has given them up.
         lacks_data: Whether its AOF is off or incomplete.
+        file: The incremental file that gets its writes.
+        history, offset: The position of its data at `time_ms`.
+        end_ms, end_offset: The last time at which it is known to have had no successor, and its offset then. The time
+            is 0 if there is none, and None in the records of version 0.8, which end with `owners`.
+        follows_step: Whether its clock has stepped since the previous record.
     """
 
     time_ms: int
@@ -47,10 +55,20 @@ class RoleRecord(Struct, frozen=True, omit_defaults=True):
     lacks_data: bool = False
     node: str = ""
     owners: tuple[str, ...] = ()
+    file: str = ""
+    history: int = 0
+    offset: int = 0
+    follows_step: bool = False
+    end_ms: int | None = None
+    end_offset: int = 0
 
     def encode(self) -> bytes:
-        """Return the record's line. It begins with the newline, so that it cannot join a line that a crash has torn."""
-        return b"\n" + msgspec.json.encode(self)
+        """Return the record's line. It begins with the newline, so that it cannot join a line that a crash has torn.
+
+        Spaces leave room for any end. A power loss could otherwise keep the new line, and the file's old length.
+        """
+        width = len(msgspec.json.encode(replace(self, end_ms=_LONGEST, end_offset=_LONGEST))) if self.shard else 0
+        return b"\n" + msgspec.json.encode(self).ljust(width)
 
 
 class Generation(Struct, frozen=True):

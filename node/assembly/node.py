@@ -484,7 +484,7 @@ class Node:
         cluster = self.cluster
         if cluster is None:
             return
-        self.aof.retention.record_role()
+        self.aof.roles.record_role()
         may_lack_data = restarts.may_lack_data(cluster) and (cluster.myself.owns_slots or cluster.is_inquiring)
         if may_lack_data != bool(self.flags.mask & _MAY_LACK_DATA):
             self.flags.set(SlowPathFlags.MAY_LACK_DATA, may_lack_data)
@@ -496,6 +496,7 @@ class Node:
         if cluster.history.own_number not in (0, self.replication.history) and not self.replication.is_stream_frozen:
             cluster.on_history_begun(self.replication.history, self.replication.offset)
             self.replication.begin_history(cluster.history.own_number)
+            self.aof.roles.record_role()
         primary = cluster.shard_primary(cluster.myself)
         if (state := (cluster.slotmap.version, primary.id)) != self._seen_slot_state:
             self._on_owners_changed(cluster, primary, state)

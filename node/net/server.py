@@ -666,7 +666,7 @@ class NodeServer:
         node.key_access.tick()
         node.blocking.tick()
         node.rdb_saver.tick(now_ms)
-        node.aof.retention.tick(now_ms, monotonic_ms())
+        node.aof.retention.tick(monotonic_ms())
         node.hotkeys.tick()
         node.maint_notifications.poll()
         node.stats.sample(node.commands.count_calls(), now_ms)
@@ -692,7 +692,7 @@ class NodeServer:
             node.migrations.tick()
             node.rdb_saver.tick(now_ms)
         node.aof.tick(now_ms, monotonic_ms())  # Acknowledged writes must reach the disk even during a long script.
-        node.aof.retention.tick(now_ms, monotonic_ms())
+        node.aof.retention.tick(monotonic_ms())
         node.shutdown.tick(monotonic_ms())
         node.hotkeys.tick()
         node.maint_notifications.poll()

@@ -85,7 +85,7 @@ class FileSettings:
     aof_load_failed_commands = Bool(False)
     aof_load_truncated = Bool(True)
     aof_retention = Int(3600)
-    aof_retention_max_size = MemorySize(4096 * MB)
+    aof_retention_max_size = MemorySize(0)
     aof_rewrite_incremental_fsync = Bool(True)
     aof_timestamp_enabled = Bool(False)
     aof_use_rdb_preamble = Bool(True)

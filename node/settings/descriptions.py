@@ -35,7 +35,7 @@ SUPPORTED = {
         "Seconds for which a cluster node keeps the AOF files that a rewrite has replaced, for `hashslot cluster restore "
         "--until`. 0: keep none."
     ),
-    "aof-retention-max-size": "The most that a node keeps for `aof-retention`. It keeps less if its disk is nearly full.",
+    "aof-retention-max-size": "The most that a node keeps for `aof-retention`. 0: as much as its disk has room for.",
     "aof-timestamp-enabled": "Add a timestamp to the AOF for each second in which there are writes.",
     "appenddirname": "Directory for the AOF's files, inside `dir`.",
     "appendfilename": "Prefix of the names of the AOF's files.",

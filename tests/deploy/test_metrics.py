@@ -153,6 +153,13 @@ def test_each_alert_fires_during_its_fault_and_ends_with_it(tmp_path: Path, mode
         run("dismiss-discarded", primary, "--yes")
         expect()
 
+        with cluster.connect(other) as client:
+            client.config_set("aof-retention-max-size", 1)
+            client.bgrewriteaof()
+            expect(("UndoWindowShort", other))
+            client.config_set("aof-retention", 1)
+            expect()
+
         snapshot = Path(directory, str(other), "dump.rdb")
         snapshot.unlink(missing_ok=True)
         snapshot.mkdir()

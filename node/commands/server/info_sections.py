@@ -554,6 +554,8 @@ def _format_cluster_section(node: Node) -> str:
         "cluster_lost_writes_set_aside": int(has_lost_writes_set_aside(node.config)),
         "cluster_history": node.replication.history,
         "cluster_dir_deleted": int(_is_working_directory_deleted()),
+        "cluster_undo_window_seconds": node.aof.retention.window_s,
+        "cluster_undo_window_short": int(node.aof.retention.is_window_short),
         "cluster_acl_unsaved": int(node.users.has_unsaved_changes),
         **node.io.describe_bus_login(),
         **build_alert_fields(node),

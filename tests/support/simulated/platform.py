@@ -15,6 +15,7 @@ from unittest.mock import patch
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.ids import BUS_PORT_OFFSET
+from hashslot.node.aof import role_log
 from hashslot.node.assembly.node import Node
 from hashslot.node.keyspace.database import Database
 from hashslot.node.migration.jobs import SlotMigrations
@@ -65,6 +66,7 @@ class SimulatedPlatform(logging.Handler):
         install_simulation(self._scheduler)
         # As with real processes, the bus ignores the frozen wall clock. It would take each large step for a suspension.
         bus.get_wall_clock_offset_ms = lambda: 0
+        role_log._STEP_MS = 1 << 62  # Nor does that clock step when it catches up.
         redirect_disk_access(lambda: self.disks[self._scheduler.current.name])
         logger = logging.getLogger("hashslot")
         logger.setLevel(logging.INFO + 1)
