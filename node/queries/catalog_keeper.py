@@ -68,6 +68,7 @@ class CatalogKeeper:
         self.is_current = self.is_changing = self.is_fetching = False
         self.generation = 0
         self.loaded = Catalog()
+        self._loads_member_aof = False
         self._is_changed_locally = False
         """Whether the latest change was a command such as FT.CREATE. A cluster's own AOF has only FT._SETCATALOG."""
         self._holders: list[NodeId] = []
@@ -219,6 +220,10 @@ class CatalogKeeper:
             self.store(kept)
             self._record(Catalog().stamp)
 
+    def expect_member_aof(self) -> None:
+        """Make this standalone server load a cluster node's AOF, which has its own entry if a flush drops the indexes."""
+        self._loads_member_aof = True
+
     def on_flush(self) -> None:
         """Drop all index definitions after FLUSHALL or FLUSHDB.
 
@@ -229,6 +234,8 @@ class CatalogKeeper:
             return
         empty = self._search.catalog.build_next(b"")
         is_loading = core.flags.mask & SlowPathFlags.LOADING
+        if self._loads_member_aof and not self._is_changed_locally:
+            return
         if cluster is None or (is_loading and (self._is_changed_locally or self._admit_catalog().is_provisional)):
             self._search.install(empty)  # A standalone server's replicas and AOF have only the flush itself.
         elif cluster.slot_owner(0) is cluster.myself and not core.context.client.is_primary:
