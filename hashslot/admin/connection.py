@@ -8,9 +8,11 @@ from __future__ import annotations
 import re
 import socket
 import time
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
+from operator import itemgetter
 from typing import Any
 
 from hashslot.client.blocking import BlockingConnection
@@ -62,6 +64,11 @@ def raise_first_error(replies: Iterable[object]) -> None:
     for reply in replies:
         if isinstance(reply, ErrorReply):
             raise reply
+
+
+def is_unknown_command(reply: object) -> bool:
+    """Return whether `reply` says that the server lacks the command."""
+    return isinstance(reply, ErrorReply) and reply.text.startswith("unknown command")
 
 
 def _format_argument(arg: CommandArg) -> str:
@@ -125,7 +132,10 @@ class AdminConnection:
         self._connect_options = connect_options
         self._connection: BlockingConnection | None = None
         self._database = 0
-        self._run_id: str | None = None
+        self.run_id: str | None = None
+        """The ID of the server's process, once it has been connected to, if it reveals that."""
+        self.sent: Counter[Any] = Counter()
+        """How often each command has been sent, by the first token of its requests."""
         self._last_use_s = 0.0
 
     @property
@@ -147,6 +157,15 @@ class AdminConnection:
                 raise reply
             time.sleep(_POLL_S)
         return reply
+
+    def execute_if_known(self, *args: CommandArg) -> Any:
+        """Do as `execute`, but return None if the node lacks the command."""
+        try:
+            return self.execute(*args)
+        except ErrorReply as error:
+            if is_unknown_command(error):
+                return None
+            raise
 
     def execute_many(
         self, requests: Iterable[Sequence[CommandArg]], database: int = 0, encode: RequestEncoder = encode_requests
@@ -204,7 +223,9 @@ class AdminConnection:
         Raises: NodeUnreachable if the connection or authentication fails.
         """
         try:
-            replies = self._ensure_connected().execute_all(requests, encode)
+            connection = self._ensure_connected()
+            self.sent.update(map(itemgetter(0), requests))
+            replies = connection.execute_all(requests, encode)
             self.has_answered = True
             if NodeReplyError not in map(type, replies):
                 return replies
@@ -243,7 +264,7 @@ class AdminConnection:
             self._connection.send([("SELECT", self._database)])
             self._connection.receive(1)
         (reply,) = self._connection.execute_all([("INFO", "server")])
-        self._run_id = parse_info_fields(reply).get("run_id") if isinstance(reply, bytes) else None
+        self.run_id = parse_info_fields(reply).get("run_id") if isinstance(reply, bytes) else None
 
     def _reconnect_if_closed(self, connection: BlockingConnection) -> None:
         """Try the idle `connection` with a harmless request, and replace it if the server has closed it.
@@ -256,9 +277,9 @@ class AdminConnection:
             raise
         except OSError:
             connection.close()
-            run_id = self._run_id
+            run_id = self.run_id
             self._connect()
-            if run_id is None or run_id != self._run_id:
+            if run_id is None or run_id != self.run_id:
                 raise
 
     def _explain_connection_error(self, error: Exception) -> str:

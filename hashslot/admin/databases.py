@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import count, takewhile
+from itertools import count
 from typing import Any
 
 from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply, raise_first_error
@@ -44,6 +44,11 @@ def has_database(connection: AdminConnection, database: int) -> bool:
     return True
 
 
+def count_databases(connection: AdminConnection) -> int:
+    """Return how many databases the node has. Raises: as `has_database` does."""
+    return next(database for database in count(1) if not has_database(connection, database))
+
+
 def list_used_databases(connection: AdminConnection) -> list[int]:
     """Return 0, and the other databases in which the node has keys.
 
@@ -53,7 +58,7 @@ def list_used_databases(connection: AdminConnection) -> list[int]:
     if not isinstance(reply, ErrorReply):
         return sorted({0, *parse_keyspace(reply)})
     try:
-        existing = list(takewhile(lambda database: has_database(connection, database), count(1)))
+        existing = range(1, count_databases(connection))
     except ErrorReply:
         raise AdminError(f"{reply}. Allow that command, which shows the databases that have keys") from None
     return [0, *(database for database in existing if connection.execute("DBSIZE", database=database))]

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from hashslot.admin import display
 from hashslot.admin.connection import AdminError, ErrorReply
+from hashslot.admin.health_check import find_unfinished_restore
 from hashslot.admin.interrupt import InterruptHandler
 from hashslot.admin.key_mover import MigrateOptions, OnConflict
 from hashslot.admin.memory_usage import predict_overflows, require_room
@@ -88,7 +89,7 @@ def fix_cluster(
             Repairer(cluster, migrate_options, bars, interrupt).run(plan.slots)
         cluster.refresh()
         cluster.let_gossip_settle(_SETTLE_S)
-        problems = cluster.find_problems(strays=strays)
+        problems = [*cluster.find_problems(strays=strays), *find_unfinished_restore(cluster)]
         if has_errors(problems):
             display.print_problems(problems)
             raise AdminError("the repairs are done, but the problems above remain")
@@ -186,7 +187,7 @@ def _report_empty_plan(cluster: RemoteCluster, plan: RepairPlan) -> None:
 
     Raises: AdminError if the cluster has errors that `fix` skipped or cannot repair.
     """
-    problems = cluster.find_problems()
+    problems = [*cluster.find_problems(), *find_unfinished_restore(cluster)]
     if has_errors(problems):
         display.print_problems(problems)
         _raise_unfixable(plan)

@@ -25,14 +25,14 @@ def check_cluster(cluster: RemoteCluster, discarded: DiscardedListing, *, strays
     observed, settings = cluster.observed, _fetch_settings(cluster)
     problems = [
         *cluster.find_problems(strays=strays),
-        *_find_unfinished_restore(cluster),
+        *find_unfinished_restore(cluster),
         *find_setting_differences(observed, settings),
         *find_weak_storage(observed, settings),
     ]
     return judge_cluster(observed, problems, discarded)
 
 
-def _find_unfinished_restore(cluster: RemoteCluster) -> Iterator[Problem]:
+def find_unfinished_restore(cluster: RemoteCluster) -> Iterator[Problem]:
     """Yield a problem if `cluster` has the key with which `restore` marks it until all keys are there."""
     node = find_marker_owner(cluster.observed)
     if node is not None and cluster.execute_on_each([node], [("EXISTS", MARKER_KEY)])[node] == [1]:

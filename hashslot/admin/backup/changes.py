@@ -21,7 +21,8 @@ from hashslot.node.protocol.registry import Args, Flag
 from hashslot.node.replication.recorder import is_script_call
 from hashslot.node.replication.stream_parser import StreamParser
 
-_WHOLE_DATABASES = frozenset((b"flushall", b"flushdb", b"swapdb", b"sflush"))
+_WHOLE_DATABASES = frozenset((b"flushall", b"swapdb", b"sflush"))
+_DEFINITIONS = (b"function", b"ft._", b"ft.create", b"ft.drop", b"ft.al", b"ft.syn")
 _DELETIONS = frozenset((b"del", b"unlink", b"hdel"))
 """The commands that a server itself sends when keys or fields expire."""
 _SMALL_READ_BYTES, _PAUSE_S = 8192, 0.01
@@ -50,16 +51,19 @@ class ChangedKeys:
 
     Attributes:
         last_write: The latest write other than a deletion, as its monotonic time and a key.
+        databases: Those that have had selected keys. The caller adds the snapshot's.
     """
 
-    def __init__(self, selection: KeySelection) -> None:
-        self._selection = selection
+    def __init__(self, selection: KeySelection, database_count: float) -> None:
+        self.selection, self._database_count = selection, database_count
         self._condition = threading.Condition()
         self._keys: set[KeyName] = set()
         self._offsets: dict[HostPort, int] = {}
         self._threads: dict[SnapshotDownload, threading.Thread] = {}
         self._error: AdminError | None = None
+        self._flushed: set[int] = set()
         self.last_write: tuple[float, KeyName] = 0, (0, b"")
+        self.databases: set[int] = set()
 
     def follow(self, download: SnapshotDownload, position: SnapshotPosition, snapshot: Path) -> None:
         """Start to read the stream of `download`, which has just written the file `snapshot` at `position`."""
@@ -93,19 +97,28 @@ class ChangedKeys:
         name = args[0].lower()
         if name == b"select":
             return int(args[1])
-        if name in _WHOLE_DATABASES:
+        if name in _WHOLE_DATABASES or (name == b"cluster" and args[1].lower() == b"flushslot"):
             raise AdminError(f"the source has run {name.decode().upper()}")
+        if name == b"flushdb" and self._is_copied(database):
+            self._flushed.add(database)
+        if name.startswith(_DEFINITIONS) and not self.selection.patterns:
+            self.last_write = time.monotonic(), (0, args[0])
         for key_name in list_written_keys(database, args):
-            if self._selection.selects(key_name[1]):
+            if self.selection.selects(*key_name) and self._is_copied(key_name[0]):
                 self._keys.add(key_name)
+                self.databases.add(key_name[0])
                 if name not in _DELETIONS:
                     self.last_write = time.monotonic(), key_name
         return database
 
+    def _is_copied(self, database: int) -> bool:
+        """Return whether the new database of the keys in `database` is below `database_count`."""
+        return self.selection.rename(database, b"")[0] < self._database_count
+
     def take(self, servers: list[AdminConnection], timeout_s: float) -> set[KeyName]:
         """Return the keys that have changed since the last call, up to the present offsets of the followed `servers`.
 
-        Raises: AdminError if a stream has failed, or makes no progress for `timeout_s`.
+        Raises: AdminError if selected keys have been flushed, or a stream has failed or makes no progress for `timeout_s`.
         """
         offsets = {server.host: read_offset(server) for server in servers}
         with self._condition:
@@ -119,7 +132,9 @@ class ChangedKeys:
                         raise AdminError(f"the replication stream of {host} has stalled")
             if self._error is not None:
                 raise self._error
-            keys, self._keys = self._keys, set()
+            if self._flushed & self.databases:
+                raise AdminError("the source has run FLUSHDB")
+            keys, self._keys, self._flushed = self._keys, set(), set()
         return keys
 
     def close(self) -> None:

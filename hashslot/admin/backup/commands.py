@@ -103,6 +103,9 @@ def _parse_database_prefix(text: str) -> tuple[int, str]:
     help="Move the keys of a database to database 0, under a prefix. Repeatable.",
 )
 @click.option(
+    "--only-db", "databases", multiple=True, type=click.IntRange(0), metavar="N", help="Take only this database. Repeatable."
+)
+@click.option(
     "--until",
     type=OptionType("moment", _parse_until),
     help="Restore the data as it was before this second: an age such as 10m, or a time such as 2027-01-05T14:30:00Z.",
@@ -121,7 +124,7 @@ def _parse_database_prefix(text: str) -> tuple[int, str]:
 @click.option(
     "--allow-incomplete",
     is_flag=True,
-    help="Restore even the base file of an AOF without its later writes, or compaction rules that will not work.",
+    help="Accept what the warnings say will be missing or not work, and keys that a full source evicts.",
 )
 @PLAN_OPTIONS
 @click.argument("entry", metavar="ADDRESS", type=ADDRESS_FOR_WRITES)
@@ -133,6 +136,7 @@ def restore(
     patterns: tuple[str, ...],
     tags: tuple[str, ...],
     prefixes: tuple[tuple[int, str], ...],
+    databases: tuple[int, ...],
     until: int | None,
     follow: bool,
     existing: ExistingKeys,
@@ -155,13 +159,13 @@ def restore(
     """
     import tempfile
 
+    from hashslot.admin.backup.aof_source import open_files
     from hashslot.admin.backup.finish_request import FinishRequest
     from hashslot.admin.backup.restore import BackupRestorer
     from hashslot.admin.backup.server_copy import CopyOptions, ServerCopy, ServerSide
-    from hashslot.admin.backup.source import open_files
     from hashslot.admin.primaries import connect_to_primaries
 
-    selection, server = _build_selection(patterns, tags, prefixes), _find_source_server(paths, connect_options)
+    selection, server = _build_selection(patterns, tags, prefixes, databases), _find_source_server(paths, connect_options)
     if follow and (server is None or existing != "refuse"):
         raise click.UsageError("--follow needs the URL of a running server, and an empty target without --existing.")
     if until is not None and server is not None:
@@ -174,10 +178,9 @@ def restore(
                 selection=selection, skips_unsupported=skip_unsupported, allows_incomplete=allow_incomplete, follows=follow,
                 confirm=confirm, should_finish=request.is_made, on_not_quiet=request.refuse,
             )  # fmt: skip
-            copy = ServerCopy(ServerSide(*server, is_followed=follow), ServerSide(entry, connect_options), options, scratch)
-            with _explain_failure(
-                lambda: "The copy is unfinished, and the same command makes it again" if copy.has_written else _UNCHANGED
-            ):
+            side = ServerSide(*server, is_followed=follow, allows_eviction=allow_incomplete)
+            copy = ServerCopy(side, ServerSide(entry, connect_options), options, scratch)
+            with _explain_failure(lambda: copy.consequence if copy.has_written else _UNCHANGED):
                 copy.run()
             return
         with connect_to_primaries(entry, connect_options) as primaries:
@@ -185,7 +188,7 @@ def restore(
                 if server is None:
                     source = open_files(list(map(Path, paths)), until, scratch)
                 else:
-                    with (side := ServerSide(*server)).connect() as servers:
+                    with (side := ServerSide(*server, allows_eviction=allow_incomplete)).connect() as servers:
                         source = side.take_snapshot(servers, scratch)
                 source.selection = selection
                 source.fingerprint += selection.description
@@ -198,14 +201,16 @@ def restore(
                     restorer.run(definitions)
 
 
-def _build_selection(patterns: Sequence[str], tags: Sequence[str], prefixes: Sequence[tuple[int, str]]) -> KeySelection:
-    """Return the selection that --match, --tag and --db give. Raises: click.UsageError."""
+def _build_selection(
+    patterns: Sequence[str], tags: Sequence[str], prefixes: Sequence[tuple[int, str]], databases: Sequence[int]
+) -> KeySelection:
+    """Return the selection that --match, --tag, --db and --only-db give. Raises: click.UsageError."""
     from hashslot.admin.backup.selection import KeySelection
 
     if len(dict(prefixes)) < len(set(prefixes)):
         raise click.UsageError("--db gives one database two prefixes. Choose one.")
     try:
-        return KeySelection(patterns, tags, dict(prefixes))
+        return KeySelection(patterns, tags, dict(prefixes), databases)
     except ValueError as error:
         raise click.UsageError(str(error)) from None
 
@@ -228,7 +233,7 @@ def _find_source_server(paths: Sequence[str], target_options: ConnectOptions) ->
     except ValueError as error:
         raise click.UsageError(f"Invalid source: {error}.") from None
     if address.database:
-        raise click.UsageError("All databases of the source are copied. Leave the database out of its URL, and see --db.")
+        raise click.UsageError(f"Leave the database out of the source's URL, and pass --only-db {address.database}.")
     warn_about_unused_parts(address)
     options = ConnectOptions(password=os.environ.get(SOURCE_AUTH_VARIABLE, ""), timeout_s=target_options.timeout_s)
     return HostPort(address.host, address.port), apply_url_options(address, replace(options, own_advice=_SOURCE_HINT))

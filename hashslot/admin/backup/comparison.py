@@ -142,4 +142,4 @@ class _ValueDigest:
 
     def _add_members(self, members: Iterable[object]) -> None:
         """Add distinct `members`, whose order has no meaning."""
-        self.unordered = reduce(xor, map(hash, members), self.unordered)
+        self.unordered = reduce(xor, map(hash, zip(members)), self.unordered)  # In a tuple, because hash(b"") is 0.

@@ -9,8 +9,10 @@ from collections.abc import Iterator
 from contextlib import suppress
 from itertools import product
 
+from hashslot.admin import display
+from hashslot.admin.backup.copy_origin import CopyRefused
 from hashslot.admin.backup.source import RestoreSource
-from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply
+from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply, is_unknown_command
 from hashslot.admin.primaries import Primaries
 from hashslot.admin.restoring.payloads import build_refusal
 from hashslot.admin.restoring.tally import quote_key
@@ -41,7 +43,8 @@ class DefinitionRestorer:
         self.unsupported: list[str] = []
         self.conflicts: list[str] = []
         self.libraries: dict[bytes, bytes] = {}
-        if source.selection.patterns:  # Only some keys are asked for.
+        self._takes_only_keys = bool(source.selection.patterns)
+        if self._takes_only_keys:
             source = RestoreSource([], source.fingerprint)
         self.search = self._read_indexes(source)
         self._read_libraries(source)
@@ -69,7 +72,7 @@ class DefinitionRestorer:
                 self.unsupported.append(f"the dictionaries of {file.path}, because {error}")
         if dictionaries:
             (reply,) = self._search_server.execute_many([("FT.DICTDUMP", min(dictionaries))])
-            if isinstance(reply, ErrorReply) and reply.text.startswith("unknown command"):
+            if is_unknown_command(reply):
                 reason = f"{self._search_server.host} lacks FT.DICTADD"
                 self.unsupported += [f"the dictionary {quote_key(name)}, because {reason}" for name in dictionaries]
                 return {}
@@ -114,20 +117,11 @@ class DefinitionRestorer:
         )
 
     def _list_libraries(self, server: AdminConnection) -> dict[bytes, bytes]:
-        """Return the code of each function library on `server`, by name. Returns {} if the source has no libraries.
-
-        If the server has no functions, all libraries are moved to `unsupported`.
-        """
-        try:
-            replies = server.execute("FUNCTION", "LIST", "WITHCODE") if self.libraries else []
-        except ErrorReply as error:
-            if not error.text.startswith("unknown command"):
-                raise
+        """Return `_fetch_libraries`, or {} if the source has none. Without functions, all are moved to `unsupported`."""
+        if (libraries := _fetch_libraries(server) if self.libraries else {}) is None:
             for name in list(self.libraries):
                 self._leave_out_library(name, f"{server.host} has no FUNCTION command")
-            return {}
-        libraries = [dict(zip(reply[::2], reply[1::2], strict=True)) for reply in replies]
-        return {library[b"library_name"]: library[b"library_code"] for library in libraries}
+        return libraries or {}
 
     def _try_libraries(self) -> None:
         """Move the Lua libraries that a primary cannot run to `unsupported`, without loading any."""
@@ -138,11 +132,10 @@ class DefinitionRestorer:
                     if _is_library_error(reply) and _UNDEFINED_NAME.decode() not in reply.text:
                         self._leave_out_library(name, f"{server.host} cannot load it ({reply.text})")
 
-    def _leave_out_library(self, name: bytes, reason: str) -> str:
-        """Move the library `name` to `unsupported`, and return its description there."""
+    def _leave_out_library(self, name: bytes, reason: str) -> None:
+        """Move the library `name` to `unsupported`."""
         del self.libraries[name]
         self.unsupported.append(f"the function library {quote_key(name)}, because {reason}")
-        return self.unsupported[-1]
 
     @property
     def _search_server(self) -> AdminConnection:
@@ -154,22 +147,27 @@ class DefinitionRestorer:
 
         If the target has no search commands, all indexes are moved from `search` to `unsupported`.
         """
-        try:
-            existing = self._search_server.execute("FT._LIST") if self.search.indexes else []
-        except ErrorReply as error:
-            if not error.text.startswith("unknown command"):
-                raise
+        if (existing := self._search_server.execute_if_known("FT._LIST") if self.search.indexes else []) is None:
             reason = f"{self._search_server.host} has no search commands"
             self.unsupported += [f"the search index {quote_key(name)}, because {reason}" for name in self.search.indexes]
             self.search, existing = Definitions(), []
         return [name for name in self.search.indexes if name in existing]
 
-    def install_libraries(self, *, replaces: bool) -> list[str]:
-        """Load the libraries. Those that exist stay, unless `replaces` is set.
+    def list_removals(self, *, keeps_indexes: bool = False) -> list[tuple[AdminConnection, list[bytes]]]:
+        """Return the requests that delete the target's indexes, and its libraries that differ from the source's."""
+        indexes = None if keeps_indexes else self._search_server.execute_if_known("FT._LIST")
+        removals = [(self._search_server, [b"FT.DROPINDEX", name]) for name in indexes or ()]
+        for server in () if self._takes_only_keys else self._primaries.connections:
+            others = [name for name, code in (_fetch_libraries(server) or {}).items() if self.libraries.get(name) != code]
+            removals += [(server, [b"FUNCTION", b"DELETE", name]) for name in others]
+        return removals
 
-        Returns descriptions of those that a server has refused, as when another library has a function of the same name.
+    def install(self, *, replaces: bool, is_resuming: bool, skips_unsupported: bool) -> None:
+        """Load the libraries and create the indexes. Those that exist stay, unless `replaces` is set.
+
+        With `is_resuming`, an existing index may still lack its synonyms and aliases. A server may still refuse a library,
+        as when another one has a function of the same name. That is an error, unless the restore `skips_unsupported`.
         """
-        refused = []
         for server, existing in self._existing_libraries.items():
             for name, code in list(self.libraries.items()):
                 if name not in existing or (replaces and existing[name] != code):
@@ -178,14 +176,10 @@ class DefinitionRestorer:
                     except ErrorReply as error:
                         if not _is_library_error(error):
                             raise build_refusal(server, f"the function library {quote_key(name)}", error) from None
-                        refused.append(self._leave_out_library(name, f"{server.host} cannot load it ({error.text})"))
-        return refused
-
-    def install_indexes(self, *, replaces: bool, is_resuming: bool) -> None:
-        """Create the indexes. Those that exist stay, unless `replaces` is set. Dictionaries are merged.
-
-        With `is_resuming`, an existing index may still lack its synonyms and aliases.
-        """
+                        self._leave_out_library(name, f"{server.host} cannot load it ({error.text})")
+                        display.print_line(f"Cannot restore {self.unsupported[-1]}.")
+        if self.unsupported and not skips_unsupported:
+            raise CopyRefused(f"the target has refused {self.unsupported[-1]}. Pass --skip-unsupported to accept that")
         for name, index in self.search.indexes.items():
             exists = name in self._existing_indexes
             if exists and replaces:
@@ -215,6 +209,14 @@ class DefinitionRestorer:
             self._search_server.execute("FT.INFO", name)
             return True
         return False
+
+
+def _fetch_libraries(server: AdminConnection) -> dict[bytes, bytes] | None:
+    """Return the code of each function library on `server` by name, or None if it has no functions."""
+    if (replies := server.execute_if_known("FUNCTION", "LIST", "WITHCODE")) is None:
+        return None
+    libraries = [dict(zip(reply[::2], reply[1::2], strict=True)) for reply in replies]
+    return {library[b"library_name"]: library[b"library_code"] for library in libraries}
 
 
 def _build_trial_library(code: bytes) -> bytes:

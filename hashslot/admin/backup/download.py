@@ -100,7 +100,8 @@ class SnapshotDownload:
         version = fields.get(f"{name}_version", "")
         try:
             (reply,) = connection.execute_many([("REPLCONF", "rdb-only", int(not self._follows))])
-            if isinstance(reply, ErrorReply) and not reply.text.startswith("Unrecognized"):  # Redis before 6.2 lacks it.
+            is_needed = self._follows or name == "hashslot"  # For ACKs and `_CAPABILITIES`. Redis before 6.2 lacks rdb-only.
+            if is_needed and isinstance(reply, ErrorReply) and not reply.text.startswith("Unrecognized"):
                 raise reply
             # Without a version, Valkey writes an older format. Redis does not know that option.
             connection.execute_many(

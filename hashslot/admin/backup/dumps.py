@@ -1,4 +1,7 @@
-"""Read keys with DUMP, also all keys of a server that refuses replication. Performs I/O."""
+"""Read keys with DUMP, also all keys of a server that refuses replication. Performs I/O.
+
+The replies that wait for a client count against `maxmemory`, so a pipeline of DUMPs can make a server evict keys.
+"""
 
 from __future__ import annotations
 
@@ -8,11 +11,13 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing
 from typing import IO, Any
 
-from hashslot.admin import display
-from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply, raise_first_error
+from hashslot.admin.backup.copy_origin import CopyRefused
+from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply, is_unknown_command, raise_first_error
 from hashslot.admin.databases import list_used_databases
 from hashslot.admin.restoring.payloads import decode_value
+from hashslot.admin.restoring.room import RESERVE_BYTES, read_memory_state
 from hashslot.client.options import ConnectOptions
+from hashslot.client.replies import parse_info_fields
 from hashslot.formats.host_port import HostPort
 from hashslot.node.binary.primitives import encode_string
 from hashslot.node.persistence.encodings.hashes import TAG_HASH_VALKEY
@@ -24,7 +29,45 @@ from hashslot.node.persistence.records import KeyRecord
 
 KEYS_PER_ROUND_TRIP = 256
 _NO_EXPIRY, _NO_KEY = -1, -2
+_STATIC_REPLY_BYTES = 16 << 10
+"""The size of the buffer that each connection has anyway."""
 _OPTIONS = SaveOptions(version=NEWEST_REDIS)
+
+
+class ReplyRoom:
+    """Keeps replies within the free room of their servers. With `allows_eviction`, a full one may be read too."""
+
+    def __init__(self, *, allows_eviction: bool) -> None:
+        self._allows_eviction = allows_eviction
+        self._evicted_keys: dict[HostPort, int] = {}
+
+    def require_room(self, server: AdminConnection, needed_bytes: int = 0) -> int | None:
+        """Return how many bytes the replies of `server` may take, or None if it evicts no keys.
+
+        Raises: CopyRefused if that is less than `needed_bytes`, or it has evicted keys since the first call; AdminError.
+        """
+        state = read_memory_state(server)
+        evicted = state.evicted_keys - self._evicted_keys.setdefault(server.host, state.evicted_keys)
+        room = (state.room - RESERVE_BYTES) // 2
+        if not self._allows_eviction and (evicted > 0 or (state.evicts and room < needed_bytes)):
+            fault = f"has evicted {evicted:,} keys during the copy" if evicted > 0 else "would evict keys while it is read"
+            raise CopyRefused(f"{server.host} {fault}. Raise its maxmemory or, for a cache, pass --allow-incomplete")
+        return max(room, _STATIC_REPLY_BYTES) if state.evicts else None
+
+    def split(self, server: AdminConnection, database: int, keys: Sequence[bytes]) -> Iterator[Sequence[bytes]]:
+        """Yield `keys` in parts whose values fit the room of `server`. Raises: as `require_room` does."""
+        start, size, room = 0, 0, self.require_room(server)
+        if room is not None:
+            replies = server.execute_many([("MEMORY", "USAGE", key, "SAMPLES", 0) for key in keys], database)
+            for index, reply in enumerate(replies):
+                key_size = room if isinstance(reply, ErrorReply) else reply or 0  # A key of unknown size goes alone.
+                if key_size > room:
+                    self.require_room(server, key_size)
+                if size and size + key_size > room:
+                    yield keys[start:index]
+                    start, size = index, 0
+                size += key_size
+        yield keys[start:]
 
 
 def dump_keys(server: AdminConnection, database: int, keys: Sequence[bytes]) -> list[KeyRecord]:
@@ -63,11 +106,13 @@ def _read_expiry_times(server: AdminConnection, database: int, keys: Sequence[by
 class ScanDownload:
     """Copies the keys and function libraries of the server at `host`, with the interface of `SnapshotDownload`.
 
-    The keys are not from one moment, unless nothing writes to them.
+    The keys are not from one moment, unless nothing writes to them. `omissions` has the definitions that it cannot read.
     """
 
-    def __init__(self, host: HostPort, connect_options: ConnectOptions) -> None:
+    def __init__(self, host: HostPort, connect_options: ConnectOptions, room: ReplyRoom) -> None:
         self._connection = AdminConnection(host, connect_options, has_answered=True)
+        self._room = room
+        self.omissions: list[str] = []
         self.size = 0
         self.cancelled = threading.Event()
 
@@ -77,8 +122,7 @@ class ScanDownload:
             writer = RdbWriter(_OPTIONS)
             writer.write_header()
             (functions,) = server.execute_many([("FUNCTION", "DUMP")])
-            if isinstance(functions, ErrorReply) and not functions.text.startswith("unknown command"):
-                display.print_line(f"Warning: {functions}. Load any function libraries on the target yourself.")
+            self._find_omissions(functions)
             for code in restore_functions(functions) if isinstance(functions, bytes) else ():
                 writer.write_function(code)
             for database in list_used_databases(server):
@@ -88,12 +132,21 @@ class ScanDownload:
                     self.size += file.write(writer.take_output())
             file.write(writer.finish())
 
-    def _scan(self, database: int) -> Iterator[list[bytes]]:
+    def _find_omissions(self, functions: object) -> None:
+        """Note the definitions that the server has or may have, beyond its reply `functions` to FUNCTION DUMP."""
+        host, (indexes,) = self._connection.host, self._connection.execute_many([("FT._LIST",)])
+        libraries = parse_info_fields(self._connection.execute("INFO", "memory")).get("number_of_libraries")
+        if isinstance(functions, ErrorReply) and libraries != "0" and (libraries or not is_unknown_command(functions)):
+            self.omissions.append(f"any function libraries of {host} are left out, because it refuses FUNCTION DUMP")
+        if indexes and not is_unknown_command(indexes):
+            self.omissions.append(f"any search indexes of {host} are left out, because only replication copies them")
+
+    def _scan(self, database: int) -> Iterator[Sequence[bytes]]:
         """Yield each key of `database` once, although SCAN may repeat one."""
         cursor, seen = b"0", set[bytes]()
         while not self.cancelled.is_set():
             cursor, keys = self._connection.execute("SCAN", cursor, "COUNT", KEYS_PER_ROUND_TRIP, database=database)
-            yield list(set(keys) - seen)
+            yield from self._room.split(self._connection, database, list(set(keys) - seen))
             seen.update(keys)
             if cursor == b"0":
                 return

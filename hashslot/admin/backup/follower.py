@@ -2,27 +2,28 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import cast
 
 from hashslot.admin.backup.changes import ChangedKeys
-from hashslot.admin.backup.dumps import KEYS_PER_ROUND_TRIP, dump_keys
-from hashslot.admin.backup.selection import KeyName, KeySelection
+from hashslot.admin.backup.dumps import KEYS_PER_ROUND_TRIP, ReplyRoom, dump_keys
+from hashslot.admin.backup.selection import KeyName
 from hashslot.admin.backup.snapshots import WATCH_INTERVAL_S, find_change
-from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply
+from hashslot.admin.connection import AdminConnection, AdminError
 from hashslot.admin.databases import has_database
 from hashslot.admin.primaries import Primaries
 from hashslot.admin.restoring.inspector import KeyInspector
-from hashslot.admin.restoring.writer import KeyWriter
+from hashslot.admin.restoring.writer import KeyWriter, build_deletion
 from hashslot.node.persistence.raw_values import KeyBatch, RawValue
 from hashslot.node.persistence.records import KeyRecord
 
 _DUMP_BYTES_PER_S = 20_000_000
 """The pace at which one key is copied again. DUMP blocks the source, and this leaves it about nine tenths of its time."""
 _PACED_BYTES = 100_000
-_EXPIRY_MARGIN_MS = 2000
+_CHECK_INTERVAL_S = 0.02
 
 
 class Follower:
@@ -33,13 +34,11 @@ class Follower:
         copied: The number of times that a key has been copied or deleted.
     """
 
-    def __init__(
-        self, source: Primaries, changes: ChangedKeys, selection: KeySelection, inspector: KeyInspector, since_s: float
-    ) -> None:
-        """Prepare to copy the writes since the monotonic time `since_s`. Create this before the source can change."""
-        self._source, self._changes, self._selection, self._inspector = source, changes, selection, inspector
+    def __init__(self, source: Primaries, room: ReplyRoom, changes: ChangedKeys, inspector: KeyInspector) -> None:
+        """Prepare to copy the writes from now on."""
+        self._source, self._room, self._changes = source, room, changes
         self._observed = source.cluster.observed if source.cluster else None
-        self._watched_s = self._taken_s = self.complete_s = since_s
+        self._watched_s = self._taken_s = self.complete_s = time.monotonic()
         self._postponed: dict[KeyName, float] = {}
         """The changed keys that are too large to be copied again yet, and since when their copy may be outdated."""
         self._next_copy_s: dict[KeyName, float] = {}
@@ -58,50 +57,49 @@ class Follower:
         self._taken_s = now_s
         return keys
 
-    def catch_up(self, *, is_paced: bool = True) -> None:
-        """Copy the keys that have changed. If it `is_paced`, a large one that was copied recently has to wait."""
+    def catch_up(self, require_harmless: Callable[[], None], *, is_paced: bool) -> None:
+        """Copy the keys that have changed. If it `is_paced`, a large one that was copied recently has to wait.
+
+        `require_harmless` is called between reading and writing.
+        """
         self.take_changes()
         now_s = time.monotonic()
         self._next_copy_s = {name: next_s for name, next_s in self._next_copy_s.items() if is_paced and next_s > now_s}
         due = self._postponed.keys() - self._next_copy_s.keys()
-        self.writer.write_all(self._read_changed(due))
+        self.writer.write_all(self._changes.selection.apply(self._read_changed(due, require_harmless)))
         self._postponed = {name: since_s for name, since_s in self._postponed.items() if name not in due}
         self.complete_s = min(self._postponed.values(), default=self._taken_s)
         self.copied += len(due)
 
-    def _read_changed(self, names: Iterable[KeyName]) -> Iterator[KeyBatch]:
-        """Yield the source's keys `names` with their new names, after deleting those from the target that are gone."""
-        for server, database, keys in group_by_owner(self._source, names):
-            records = dump_keys(server, database, keys)
-            # The writer leaves out a key that has expired, and would keep its older value.
-            soon_ms, now_s = self._inspector.latest_now_ms + _EXPIRY_MARGIN_MS, time.monotonic()
-            lasting = {record.key for record in records if record.expire_ms is None or record.expire_ms > soon_ms}
-            delete_keys(self._inspector.primaries, [self._selection.rename(database, key) for key in set(keys) - lasting])
-            for record in records:
+    def _read_changed(self, names: Iterable[KeyName], require_harmless: Callable[[], None]) -> Iterator[KeyBatch]:
+        """Yield the source's keys `names`, with deletions for those that are gone."""
+        checked_s = -math.inf
+        for server, database, keys in group_by_owner(self._source, names, self._room):
+            records = {key: build_deletion(database, key) for key in keys}
+            for record in dump_keys(server, database, keys):
+                records[record.key] = record
                 if (size := cast("RawValue", record.value).size) > _PACED_BYTES:
-                    self._next_copy_s[database, record.key] = now_s + size / _DUMP_BYTES_PER_S
-            yield from self._selection.apply([[*records]])
+                    self._next_copy_s[database, record.key] = time.monotonic() + size / _DUMP_BYTES_PER_S
+            if time.monotonic() > checked_s + _CHECK_INTERVAL_S:
+                require_harmless()
+                checked_s = time.monotonic()
+            yield [*records.values()]
 
 
-def group_by_owner(primaries: Primaries, names: Iterable[KeyName]) -> Iterator[tuple[AdminConnection, int, list[bytes]]]:
-    """Yield the keys `names` in small batches, each with its owner among `primaries` and its database."""
+def group_by_owner(
+    primaries: Primaries, names: Iterable[KeyName], room: ReplyRoom
+) -> Iterator[tuple[AdminConnection, int, Sequence[bytes]]]:
+    """Yield the keys `names` in batches that fit `room`, each with its owner among `primaries` and its database."""
     groups: defaultdict[tuple[AdminConnection, int], list[bytes]] = defaultdict(list)
     for database, key in names:
         groups[primaries.find_owner(key), database].append(key)
     for (owner, database), keys in groups.items():
         if has_database(owner, database):
             for start in range(0, len(keys), KEYS_PER_ROUND_TRIP):
-                yield owner, database, keys[start : start + KEYS_PER_ROUND_TRIP]
+                for part in room.split(owner, database, keys[start : start + KEYS_PER_ROUND_TRIP]):
+                    yield owner, database, part
 
 
-def read_keys(primaries: Primaries, names: Iterable[KeyName]) -> list[KeyRecord]:
+def read_keys(primaries: Primaries, names: Iterable[KeyName], room: ReplyRoom) -> list[KeyRecord]:
     """Return those of the keys `names` that `primaries` have. Raises: AdminError."""
-    return [record for group in group_by_owner(primaries, names) for record in dump_keys(*group)]
-
-
-def delete_keys(primaries: Primaries, names: Iterable[KeyName]) -> None:
-    """Delete the keys `names` from `primaries`, wherever their slots move. Raises: AdminError."""
-    for owner, database, keys in group_by_owner(primaries, names):
-        for key, reply in zip(keys, owner.execute_many([("UNLINK", key) for key in keys], database), strict=True):
-            if isinstance(reply, ErrorReply):
-                primaries.execute_for_key(key, "UNLINK", key, database=database)
+    return [record for group in group_by_owner(primaries, names, room) for record in dump_keys(*group)]

@@ -1,30 +1,27 @@
 """Find the files that hold a cluster's data at a past second. Performs I/O: reads files.
 
-Each node records when it became a primary, and with which slots (`node/aof/retained_files.py`). At any second, the data of
-a shard is that of its latest primary, whose AOF is replayed up to that second. Replicas do not count, because their
-timestamps say when a write arrived there, and not when it was made.
+At any second, the data of a shard is that of the one stretch that covers it (`stretches.py`), whose AOF is replayed up to
+that second. Replicas do not count, because their timestamps say when a write arrived there, and not when it was made.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime
+from itertools import dropwhile, takewhile
 from pathlib import Path
 
 from msgspec import Struct
 
+from hashslot.admin.backup.stretches import Stretch, list_stretches
 from hashslot.admin.connection import AdminError
 from hashslot.cluster.slotmap import ALL_SLOTS, bits_to_slots, ranges_to_bits
+from hashslot.cluster.slots import expand_ranges
 from hashslot.health.checks import format_slots
-from hashslot.node.aof.retained_files import (
-    RETAINED_DIRECTORY,
-    ROLES_FILE,
-    Generation,
-    RoleRecord,
-    list_generations,
-    read_roles,
-)
+from hashslot.node.aof.retained_files import RETAINED_DIRECTORY, ROLES_FILE, list_generations, read_roles
 from hashslot.node.replication.discarded import DIRECTORY_NAME as DISCARDED_DIRECTORY
 
 _MANIFEST_PATTERNS = ("*.manifest", "*/*.manifest", "*/*/*.manifest")
@@ -32,17 +29,20 @@ _MANIFEST_PATTERNS = ("*.manifest", "*/*.manifest", "*/*/*.manifest")
 
 
 class ShardPast(Struct, frozen=True):
-    """The AOF `files` of one node, and the bitmask of the `slots` whose keys count."""
+    """The `files` of the AOF at `location`, and the bitmask of the `slots` whose keys count.
 
+    `stretch` is None without records. `has_later_record` says that a record or a rewrite follows the requested second.
+    """
+
+    location: Path
     files: tuple[Path, ...]
     slots: int
+    stretch: Stretch | None = None
+    has_later_record: bool = False
 
 
-class _Primary(Struct, frozen=True):
-    """The `record` that the node with this AOF `directory` has made."""
-
-    directory: Path
-    record: RoleRecord
+class _Gap(AdminError):
+    """No files have the data of some slots, whose bitmask is the second argument."""
 
 
 def format_time(time_s: float) -> str:
@@ -72,84 +72,99 @@ class ClusterPast:
 
     def __init__(self, directories: Sequence[Path]) -> None:
         """Read the nodes' records and manifests. Raises: OSError."""
-        self._generations = {directory: list_generations(directory) for directory in directories}
-        changes = [_Primary(each, record) for each in directories if has_roles(each) for record in read_roles(each)]
-        self._changes = sorted(changes, key=lambda change: change.record.time_ms)
-        self._nodes = {change.record.node for change in changes}
-
-    def _iter_periods(self) -> Iterator[tuple[int, float, list[_Primary]]]:
-        """Yield the first and the last second of each period without a change, and its primaries, the newest first."""
-        latest: dict[str, _Primary] = {}
-        first_seconds = [change.record.time_ms // 1000 + 1 for change in self._changes]
-        for change, first_s, next_s in zip(self._changes, first_seconds, [*first_seconds[1:], math.inf], strict=False):
-            latest = {shard: each for shard, each in latest.items() if each.directory != change.directory}
-            current = latest.get(shard := change.record.shard)
-            # A primary that restarts records its old role, until it learns of its successor.
-            if shard and (current is None or current.record.config_epoch <= change.record.config_epoch):
-                latest[shard] = change
-            if first_s < next_s:
-                yield first_s, next_s - 1, sorted(latest.values(), key=lambda each: -each.record.time_ms)
-
-    def _find_generation(self, primary: _Primary, time_s: float) -> Generation | None:
-        """Return the files that give the data of `primary` at the start of the second `time_s`, if it has them."""
-        usable = [] if primary.record.lacks_data else self._generations[primary.directory]
-        return next((each for each in reversed(usable) if each.start_s < time_s <= each.end_s), None)
+        records = {each: own for each in directories if has_roles(each) and (own := read_roles(each))}
+        self._generations = {directory: list_generations(directory) for directory in records}
+        self._last = [Stretch(directory, own[-1], math.inf) for directory, own in records.items() if own[-1].shard]
+        stretches = sorted(list_stretches(records), key=lambda each: -each.record.time_ms)
+        self._stretches = [each for each in stretches if each.first_s * 1000 <= each.end_ms]
+        self._node_starts_ms = {each.node: each.time_ms for own in records.values() for each in reversed(own)}
+        self._epoch_starts_ms = {(each.record.shard, each.record.config_epoch): each.record.time_ms for each in stretches}
 
     def list_shards(self, time_s: float) -> list[ShardPast]:
         """Return the files that hold the data at the start of the second `time_s`. Of two copies of a key, the first counts.
 
-        Raises: AdminError if the data of some slot is missing.
+        An infinite time gives the last data. Raises: AdminError if the data of some slot is missing or ambiguous.
         """
-        primaries = next((each for first_s, last_s, each in self._iter_periods() if first_s <= time_s <= last_s), [])
-        assigned, missing = _assign_slots(primaries)
+        try:
+            return self._choose_shards(time_s)
+        except _Gap as gap:
+            raise AdminError(f"the files lack the data of {gap.args[0]}{self._explain_gap(time_s, gap.args[1])}") from None
+
+    def has_second(self, time_s: float) -> bool:
+        """Return whether `list_shards` succeeds."""
+        with suppress(AdminError):
+            return bool(self._choose_shards(time_s))
+        return False
+
+    def _choose_shards(self, time_s: float) -> list[ShardPast]:
+        """Do the work of `list_shards`. Raises: _Gap, or another AdminError."""
+        assigned, missing = _assign_slots(self._find_primaries(time_s))
         if missing:
-            raise self._explain_gap(format_slots(bits_to_slots(missing)))
-        if absent := self._find_absent_owners(assigned):
-            raise self._explain_gap(f"the primary {min(absent)}")
-        shards = []
-        for primary, slots in assigned:
-            if (generation := self._find_generation(primary, time_s)) is None:
-                raise self._explain_gap(format_slots(bits_to_slots(slots)))
-            shards.append(ShardPast(tuple(generation.files), slots))
-        return shards
+            raise _Gap(format_slots(bits_to_slots(missing)), missing)
+        for owner in sorted({owner for stretch, _ in assigned for owner in stretch.record.owners}):
+            # Such a node may have replaced a dead primary, whose files would then pass for the current ones.
+            if self._node_starts_ms.get(owner, math.inf) >= time_s * 1000:
+                raise _Gap(f"the primary {owner}", 0)
+        return [self._find_files(stretch, slots, time_s) for stretch, slots in assigned]
 
-    def _find_absent_owners(self, assigned: Sequence[tuple[_Primary, int]]) -> set[str]:
-        """Return the owners of slots that the `assigned` primaries know, and of which there are no files.
+    def _find_primaries(self, time_s: float) -> list[Stretch]:
+        """Return each shard's stretch at `time_s`, the newest first. Raises: AdminError if a shard has two."""
+        epochs: defaultdict[str, int] = defaultdict(int)
+        for (shard, epoch), start_ms in self._epoch_starts_ms.items():
+            if start_ms < time_s * 1000:
+                epochs[shard] = max(epochs[shard], epoch)
+        covering = (each for each in self._stretches if each.first_s <= time_s <= each.end_ms / 1000)
+        primaries: dict[str, Stretch] = {}
+        for stretch in sorted(self._last, key=lambda each: -each.record.time_ms) if time_s == math.inf else covering:
+            record = stretch.record
+            if record.config_epoch < epochs[record.shard]:  # A primary may learn late of its successor.
+                continue
+            if (other := primaries.setdefault(record.shard, stretch)) is not stretch:
+                slots = format_slots(expand_ranges(record.slots)) if record.slots else "a shard"
+                if other.directory == stretch.directory:
+                    cause = f"the clock of {other.directory} was set back, and has passed it twice. Give another time"
+                else:
+                    cause = f"{other.directory} and {stretch.directory}. If one is a copy, move it away or name the others"
+                raise AdminError(f"there are two candidates for {slots} at that time: {cause}")
+        return list(primaries.values())
 
-        Such a node may have replaced a dead primary, whose files would then pass for the current ones.
-        """
-        return {owner for primary, _ in assigned for owner in primary.record.owners} - self._nodes
+    def _find_files(self, stretch: Stretch, slots: int, time_s: float) -> ShardPast:
+        """Return the files that have the `slots` of `stretch` at `time_s`. Raises: _Gap."""
+        record = stretch.record
+        for generation in () if record.lacks_data else reversed(self._generations[stretch.directory]):
+            files, names = tuple(generation.files), [path.name for path in generation.files]
+            if record.file and time_s != math.inf:
+                if record.file in names:
+                    return ShardPast(stretch.directory, files[: names.index(record.file) + 1], slots, stretch)
+            elif generation.start_s < time_s <= generation.end_s:
+                return ShardPast(stretch.directory, files, slots, stretch, min(stretch.end_ms, generation.end_s) < math.inf)
+        raise _Gap(format_slots(bits_to_slots(slots)), 0)
 
-    def _explain_gap(self, missing: str) -> AdminError:
-        """Return the error for a time at which the files lack the data of what `missing` describes."""
-        if (earliest_s := self.find_earliest_s()) is not None:
-            return AdminError(f"the files reach back only to {format_time(earliest_s)}. Give that time or a later one")
-        return AdminError(
-            f"the files lack the data of {missing}. Give the directories of all nodes, "
-            "each of which needs appendonly yes and an aof-retention above 0"
-        )
+    def _explain_gap(self, time_s: float, unowned: int) -> str:
+        """Return the rest of the sentence about missing data at `time_s`. No stretch has the slots `unowned` then."""
+        earlier = [each for each in self._stretches if each.end_ms < time_s * 1000 < math.inf]
+        if earlier := [each for each in earlier if ranges_to_bits(each.record.slots) & unowned]:
+            last = max(earlier, key=lambda each: each.end_ms)
+            return (
+                f" at that time. Those in {last.directory} end at {format_time(last.end_ms / 1000)}: they are a copy, or "
+                "the node stopped or its clock jumped then, or its successor's files are missing. Give all nodes' present "
+                "directories, or that time or an earlier one"
+            )
+        if time_s < (earliest_s := self.find_earliest_s() or 0):
+            return f": they reach back only to {format_time(earliest_s)}. Give that time or a later one"
+        return ". Give the directories of all nodes, each of which needs appendonly yes and an aof-retention above 0"
 
     def find_earliest_s(self) -> int | None:
-        """Return the first second from which all later ones can be restored, or None if even the present cannot."""
-        earliest_s: float = math.inf
-        for first_s, last_s, primaries in self._iter_periods():
-            assigned, missing = _assign_slots(primaries)
-            usable_s = max([first_s, *(self._find_start_s(primary, last_s) for primary, _ in assigned)])
-            if missing or self._find_absent_owners(assigned) or usable_s > last_s or usable_s == math.inf:
-                earliest_s = math.inf
-            elif usable_s > first_s or earliest_s == math.inf:
-                earliest_s = usable_s
-        return None if earliest_s == math.inf else int(earliest_s)
-
-    def _find_start_s(self, primary: _Primary, last_s: float) -> float:
-        """Return the first second from which `primary` has its data without a gap up to `last_s`. It may be infinite."""
-        start_s, time_s = math.inf, last_s
-        while generation := self._find_generation(primary, time_s):
-            start_s, time_s = generation.start_s + 1, generation.start_s
-        return start_s
+        """Return the first second of the last period that has no gap, or None if no second can be restored."""
+        changes = {each.first_s for each in self._stretches}
+        changes |= {int(each.end_ms) // 1000 + 1 for each in self._stretches if each.end_ms < math.inf}
+        for generation in (each for own in self._generations.values() for each in own):
+            changes |= {int(time_s) + 1 for time_s in (generation.start_s, generation.end_s) if time_s < math.inf}
+        latest_first = dropwhile(lambda second: not self.has_second(second), sorted(changes, reverse=True))
+        return min(takewhile(self.has_second, latest_first), default=None)
 
 
-def _assign_slots(primaries: Sequence[_Primary]) -> tuple[list[tuple[_Primary, int]], int]:
+def _assign_slots(primaries: Sequence[Stretch]) -> tuple[list[tuple[Stretch, int]], int]:
     """Return the `primaries` with bitmasks of the slots whose keys they have, and that of the slots that none accounts for.
 
     The newer of two claims wins. In a handover, a slot has no owner for a moment, and its target has all its keys. The

@@ -11,73 +11,87 @@ import os
 import random
 import subprocess
 import sys
-from collections.abc import Iterator, Sequence
+import tempfile
+from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
+from hashslot.admin.backup.past import ShardPast, format_time
+from hashslot.admin.backup.stretches import Stretch
 from hashslot.admin.byte_progress import show_progress
 from hashslot.admin.connection import AdminError
 from hashslot.formats.input_file import BLOCK_BYTES
-from hashslot.node.aof.file_format import TIMESTAMP_PREFIX
+from hashslot.node.aof.file_format import CorruptAofError
+from hashslot.node.aof.reader import AofReader, find_cut
 from hashslot.node.base.subprocesses import build_python_command
 from hashslot.node.protocol.errors import ProtocolError
-from hashslot.node.replication.stream_parser import StreamParser
 
 _DATABASES = 256
 _PROGRESS_INTERVAL_S = 0.2
 
 
-def replay_aof(files: Sequence[BinaryIO], until_s: float, directory: Path) -> Path:
-    """Replay the writes in the AOF `files` that precede the second `until_s`, and return an RDB file with the result.
+def find_lengths(shard: ShardPast, files: Sequence[BinaryIO], until_s: int | None) -> tuple[list[int], bool]:
+    """Return how many bytes of each of the open `files` of `shard` precede the second `until_s`, or how many they have.
 
-    `directory` must be empty. Raises: AdminError if the AOF is damaged; OSError.
+    Also returns whether anything shows that they reach that second. Raises: AdminError if they lack it; OSError.
     """
+    lengths = [os.fstat(file.fileno()).st_size for file in files]
+    if until_s is None:
+        return lengths, True
+    if shard.stretch is not None and shard.stretch.record.file:
+        return [*lengths[:-1], min(lengths[-1], _find_recorded_end(files[-1], shard.stretch, until_s))], True
+    try:
+        first_s, cut = find_cut([file for file in files if not file.name.endswith(".rdb")], until_s)
+    except CorruptAofError as error:
+        raise AdminError(f"{shard.location} cannot be restored to that time, because {error}") from None
+    if shard.stretch is None and first_s is None:
+        raise AdminError(f"{shard.location} has no timestamps, which --until needs. They come from aof-timestamp-enabled")
+    if shard.stretch is None and first_s is not None and first_s >= until_s:
+        raise AdminError(f"{shard.location} reaches back only to {format_time(first_s + 1)}. Give that time or a later one")
+    return (lengths, shard.has_later_record) if cut is None else ([*lengths[: files.index(cut[0])], cut[1]], True)
+
+
+def _find_recorded_end(file: BinaryIO, stretch: Stretch, until_s: int) -> int:
+    """Return how many bytes of `file` precede the second `until_s` of `stretch`. Raises: AdminError if it lacks some."""
+    reader = AofReader(file)
+    with suppress(ProtocolError, ValueError):  # Any damage is left for the node to judge.
+        for stamp in reader.iter_timestamps():
+            if stamp.replication_offset >= stretch.limit >= stretch.end_offset:
+                return stamp.file_offset
+            if stamp.second >= until_s and stretch.record.offset <= stamp.replication_offset < stretch.limit:
+                return stamp.file_offset
+    if (reached := min(reader.replication_offset, stretch.limit)) < stretch.end_offset:
+        raise AdminError(
+            f"{file.name} ends at the replication offset {reached:,}, but its shard went on to {stretch.end_offset:,}. "
+            "It is an old copy, or has lost writes. Give the node's present directory, or an earlier time"
+        )
+    return file.tell()
+
+
+def replay_aof(files: Sequence[BinaryIO], lengths: Sequence[int], scratch: Path, *, is_member: bool) -> Path:
+    """Replay the first `lengths` bytes of the AOF `files`, and return a new RDB file in `scratch` with the result.
+
+    `is_member` says that a node of a hashslot cluster wrote the AOF. Raises: AdminError if it is damaged; OSError.
+    """
+    directory = Path(tempfile.mkdtemp(dir=scratch))
     copy = directory / "appendonly.aof"  # The single file of Redis 6, which may begin with RDB data.
     with copy.open("wb") as output:
-        output.writelines(read_blocks_until(files, until_s))
-    command, environment = build_python_command(["-m", __name__, str(directory)])
+        for file, remaining in zip(files, lengths, strict=False):
+            file.seek(0)
+            while block := file.read(min(remaining, BLOCK_BYTES)):
+                remaining -= output.write(block)
+    command, environment = build_python_command(["-m", __name__, str(directory), str(is_member)])
     result = subprocess.run(command, env=environment, stdout=subprocess.PIPE, check=False)
     if result.returncode:
         reason = os.fsdecode(result.stdout).strip() or f"the process has ended with status {result.returncode}"
-        raise AdminError(f"the AOF in {Path(files[0].name).parent} cannot be replayed: {reason}. See `hashslot aof check`")
+        advice = "Load a copy in a server with its writer's settings, or see `hashslot aof check`"
+        raise AdminError(f"the AOF in {Path(files[0].name).parent} cannot be replayed: {reason}. {advice}")
     return directory / "dump.rdb"
 
 
-def read_blocks_until(files: Sequence[BinaryIO], until_s: float) -> Iterator[bytes]:
-    """Yield the contents of an AOF's base and incremental `files`, up to the first timestamp of `until_s` or later."""
-    base, *increments = files
-    yield from iter(partial(base.read, BLOCK_BYTES), b"")
-    for file in increments:
-        remaining, is_last = _find_end(file, until_s)
-        file.seek(0)
-        while block := file.read(min(remaining, BLOCK_BYTES)):
-            remaining -= len(block)
-            yield block
-        if is_last:
-            return
-
-
-def _find_end(file: BinaryIO, until_s: float) -> tuple[int, bool]:
-    """Return how many bytes of the incremental `file` precede the second `until_s`, and whether more follow.
-
-    The requests are parsed, because a value may look like a timestamp. Any damage is left for the node to judge.
-    """
-    parser, offset = StreamParser(), 0
-    try:
-        while block := file.read(BLOCK_BYTES):
-            parser.feed(block)
-            while request := parser.next_request():
-                raw = request[1]
-                if raw.startswith(TIMESTAMP_PREFIX) and int(raw[len(TIMESTAMP_PREFIX) :]) >= until_s:
-                    return offset, True
-                offset += len(raw)
-    except ProtocolError, ValueError:
-        return os.fstat(file.fileno()).st_size, False
-    return file.tell(), False
-
-
-async def _convert_to_rdb(directory: str) -> str:
+async def _convert_to_rdb(directory: str, is_member: bool) -> str:
     """Load the AOF in `directory`, replace it with an RDB file, and return the reason for a failure, or ""."""
     from hashslot.node.base.logs import log
     from hashslot.node.dataset.rdb_saver import write_rdb_blocking
@@ -90,6 +104,8 @@ async def _convert_to_rdb(directory: str) -> str:
     config.load("databases", [str(_DATABASES)])
     config.load("import-mode", ["yes"])  # Nothing expires here, because the target's clock decides that.
     node, result = NodeServer(config, loop, random.Random()).node, loop.create_future()
+    if is_member:
+        node.catalog_keeper.expect_member_aof()
     loader = node.create_aof_loader(result.set_result)
     loader.prepare()
     loader.start()
@@ -110,6 +126,6 @@ async def _convert_to_rdb(directory: str) -> str:
 
 
 if __name__ == "__main__":
-    failure = asyncio.run(_convert_to_rdb(sys.argv[1]))
+    failure = asyncio.run(_convert_to_rdb(sys.argv[1], sys.argv[2] == "True"))
     print(failure, flush=True)
     os._exit(bool(failure))  # Freeing the keys one by one would only take time.

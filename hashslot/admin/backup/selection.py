@@ -25,23 +25,35 @@ _SAMPLES_PER_RULE = 2
 
 
 class KeySelection:
-    """Selects the keys that match one of `patterns`, or all keys, and gives them their names on the target.
+    """Selects the keys that match one of `patterns` in one of `databases`, by default all, and renames them.
 
     Patterns and `tags` apply to a key's name in the source. A database in `prefixes` then moves to database 0.
     """
 
-    def __init__(self, patterns: Sequence[str] = (), tags: Sequence[str] = (), prefixes: Mapping[int, str] = {}) -> None:
+    def __init__(
+        self,
+        patterns: Sequence[str] = (),
+        tags: Sequence[str] = (),
+        prefixes: Mapping[int, str] = {},
+        databases: Sequence[int] = (),
+    ) -> None:
         """Compile the rules. Raises: ValueError if a tag is invalid."""
         self.patterns = patterns
         self._matchers = [compile_glob(os.fsencode(pattern)) for pattern in patterns]
+        self.databases = frozenset(databases)
         self._tags = TagRules(tags)
+        self.tag_rules = self._tags.rules
         self._prefixes = {database: os.fsencode(prefix) for database, prefix in prefixes.items()}
         self.renames = bool(tags or prefixes)
         self.description = repr((sorted(patterns), list(tags), sorted(prefixes.items()))) if patterns or self.renames else ""
         """Identifies the rules. It is empty if there are none."""
+        if databases:
+            self.description += f" of {sorted(self.databases)}"
 
-    def selects(self, key: bytes) -> bool:
-        """Return whether the source's `key` is restored."""
+    def selects(self, database: int, key: bytes) -> bool:
+        """Return whether the source's `key` of `database` is restored."""
+        if self.databases and database not in self.databases:
+            return False
         return not self._matchers or any(matches(key) for matches in self._matchers)
 
     def rename(self, database: int, key: bytes) -> KeyName:
@@ -72,7 +84,8 @@ class KeySelection:
             if not self.description:
                 yield batch
                 continue
-            yield [self.rename_record(each) for each in batch if isinstance(each, KeyRecord) and self.selects(each.key)]
+            records = (each for each in batch if isinstance(each, KeyRecord))
+            yield [self.rename_record(each) for each in records if self.selects(each.db, each.key)]
             for table in (each for each in batch if isinstance(each, RawKeyTable)):
                 yield [self._apply_to_table(table)]  # A batch may have only one table for each database.
 
@@ -83,8 +96,8 @@ class KeySelection:
 
     def _apply_to_table(self, table: RawKeyTable) -> RawKeyTable:
         """Return the selected keys of `table`, with their new names."""
-        if self._matchers:
-            table = table.select([row for row, key in enumerate(table.keys) if self.selects(key)])
+        if self._matchers or self.databases:
+            table = table.select([row for row, key in enumerate(table.keys) if self.selects(table.db, key)])
         if not self._tags.rules and table.db not in self._prefixes:
             return table
         keys = [self.rename(table.db, key)[1] for key in table.keys]
@@ -106,6 +119,7 @@ class NameSurvey:
     Attributes:
         samples: Some names in the source, by the rules that apply to them.
         selected: The number of selected keys.
+        databases: The source's databases that have any.
     """
 
     def __init__(self, selection: KeySelection) -> None:
@@ -115,12 +129,15 @@ class NameSurvey:
         self.samples: list[KeyName] = []
         self.used_rules: set[str] = set()
         self.selected = 0
+        self.databases: set[int] = set()
 
     def watch(self, batches: Iterable[KeyBatch]) -> Iterator[KeyBatch]:
         """Yield the source's `batches` as `KeySelection.apply` does, and take note of their names."""
         for batch in batches:
             if self._selection.description and (self._unseen_rules or len(self.samples) < _SAMPLES_PER_RULE):
                 self._take_samples(batch)
+            if not self.databases.issuperset(each.db for each in batch):
+                self.databases.update(name[0] for name in iter_names(batch) if self._selection.selects(*name))
             for selected in self._selection.apply([batch]):
                 if self._selection.description:
                     self._add_hashes(selected)
@@ -133,12 +150,16 @@ class NameSurvey:
             buckets[name_hash % _BUCKETS].append(name_hash)
             self.selected += 1
 
+    def has(self, new_name: KeyName) -> bool:
+        """Return whether some key gets `new_name`."""
+        return hash(new_name) in self._hashes[hash(new_name) % _BUCKETS]
+
     def _take_samples(self, batch: KeyBatch) -> None:
         """Keep the first selected names, and the first ones of each rule."""
         selection, unseen = self._selection, self._unseen_rules
         for name in iter_names(batch):
             is_first = len(self.samples) < _SAMPLES_PER_RULE
-            if (is_first or unseen) and selection.selects(name[1]):
+            if (is_first or unseen) and selection.selects(*name):
                 rules = selection.list_rules(*name)
                 if is_first or any(rule in unseen for rule in rules):
                     self.samples.append(name)
@@ -155,7 +176,7 @@ class NameSurvey:
         for batch in read_source() if repeated else ():
             for name in iter_names(batch):
                 new_name = selection.rename(*name)
-                is_suspect = hash(new_name) in repeated and selection.selects(name[1])
+                is_suspect = hash(new_name) in repeated and selection.selects(*name)
                 if is_suspect and (other := sources.setdefault(new_name, name)) != name:
                     raise AdminError(
                         f"{format_name(other)} and {format_name(name)} would both become {format_name(new_name)}. "

@@ -14,7 +14,7 @@ from hashslot.formats.input_file import BLOCK_BYTES, InputFile, UnreadableFileEr
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.health.restore_marker import MARKER_KEY
 from hashslot.node.binary.errors import RdbError
-from hashslot.node.persistence.encodings.modules import ModulePart
+from hashslot.node.persistence.encodings.modules import TAG_MODULE_2, ModulePart
 from hashslot.node.persistence.raw_values import KeyBatch, RawRdbReader, list_records
 from hashslot.node.persistence.records import AuxField, EndOfFile, KeyRecord, RawKeyTable, RdbRecord, SlotImport
 
@@ -48,7 +48,7 @@ class ShardFile:
         self.other_records: list[RdbRecord] = []
         self.dictionary_parts: list[ModulePart] = []
         self.skipped_modules: set[str] = set()
-        self.has_checksum = False
+        self.has_checksum = self.has_module_values = False
 
     def read_batches(self, advance: Advance) -> Iterator[KeyBatch]:
         """Yield the file's keys that belong to its slots, in batches. `advance` receives the number of bytes read for each.
@@ -78,6 +78,7 @@ class ShardFile:
         `other_records`.
         """
         keys = [record for record in records if type(record) is KeyRecord]
+        self.has_module_values |= any(each.value.encoded[0] == TAG_MODULE_2 for each in keys)  # type: ignore[attr-defined]
         tables = []
         if len(keys) < len(records):
             for record in records:

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from hashslot.admin.backup.changes import ChangedKeys
 from hashslot.admin.backup.download import SnapshotDownload
-from hashslot.admin.backup.dumps import ScanDownload
+from hashslot.admin.backup.dumps import ReplyRoom, ScanDownload
 from hashslot.admin.backup.past import format_time
 from hashslot.admin.backup.shard_file import ShardFile
 from hashslot.admin.backup.source import RestoreSource
@@ -30,11 +30,11 @@ WATCH_INTERVAL_S = 1.0
 
 
 def take_snapshot(
-    primaries: Primaries, scratch: Path, *, scans: bool = False, changes: ChangedKeys | None = None
+    primaries: Primaries, scratch: Path, *, room: ReplyRoom | None = None, changes: ChangedKeys | None = None
 ) -> RestoreSource:
     """Return the data of `primaries`, in new files under `scratch`. `changes` then receives their later writes.
 
-    It is read with SCAN and DUMP if it `scans`.
+    It is read with SCAN and DUMP if there is a `room`.
 
     Raises: ReplicationRefused, or another AdminError if a server fails or a slot moves; OSError.
     """
@@ -52,11 +52,13 @@ def take_snapshot(
     for number, owner in enumerate(primaries.list_owners(), 1):
         files.append(ShardFile(directory / f"shard-{number}.rdb", primaries.list_slot_ranges(owner)))
         download = (
-            ScanDownload(owner.host, options) if scans else SnapshotDownload(owner.host, options, follows=bool(changes))
+            ScanDownload(owner.host, options, room) if room else SnapshotDownload(owner.host, options, follows=bool(changes))
         )
         jobs[download] = partial(receive, download, files[-1].path)
     receive_snapshots(primaries, jobs)
-    return RestoreSource(files, "a server", format_time(started_s), is_whole=True)
+    source = RestoreSource(files, "a server", format_time(started_s), is_whole=True)
+    source.omissions = [text for each in jobs if isinstance(each, ScanDownload) for text in each.omissions]
+    return source
 
 
 def receive_snapshots[T](primaries: Primaries, jobs: Mapping[SnapshotDownload | ScanDownload, Callable[[], T]]) -> list[T]:

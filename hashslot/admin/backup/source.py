@@ -1,25 +1,18 @@
-"""The input of a restore: a backup, plain RDB files, or AOFs. Performs I/O: reads files."""
+"""The input of a restore: a backup, or other RDB files. Performs I/O: reads files."""
 
 from __future__ import annotations
 
 import hashlib
-import math
-import tempfile
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack
 from pathlib import Path
 
 from hashslot.admin.backup.manifest import MANIFEST_NAME, BackupManifest, decode_manifest
-from hashslot.admin.backup.past import ClusterPast, ShardPast, find_aof_directories, format_time, has_roles
-from hashslot.admin.backup.replay import replay_aof
 from hashslot.admin.backup.selection import KeyName, KeySelection, iter_names
 from hashslot.admin.backup.shard_file import ALL_SLOTS, ShardFile, compute_sha256
 from hashslot.admin.byte_progress import Advance, show_progress
 from hashslot.admin.connection import AdminError
-from hashslot.cluster import slotmap
-from hashslot.cluster.slots import key_slot, slots_to_ranges
-from hashslot.formats.aof_files import list_aof_files, list_later_aof_files
-from hashslot.node.aof.file_format import CorruptAofError
+from hashslot.cluster.slots import key_slot
+from hashslot.formats.aof_files import list_later_aof_files
 from hashslot.node.persistence.raw_values import KeyBatch, list_batch_records
 
 AOF_ADVICE = "To load a whole AOF, give its directory"
@@ -35,6 +28,7 @@ class RestoreSource:
         manifest: That of a backup.
         shared_slots: The slots in which a key may be in several of those files. The first copy counts.
         selection: The keys that `read_batches` yields.
+        omissions: What its server has, and the files lack.
         size: The bytes of all files.
     """
 
@@ -43,6 +37,7 @@ class RestoreSource:
         self.manifest: BackupManifest | None = None
         self.shared_slots: set[int] = set()
         self.selection = KeySelection()
+        self.omissions: list[str] = []
         self.size = sum(file.path.stat().st_size for file in files)
 
     @property
@@ -76,28 +71,6 @@ class RestoreSource:
         unseen: KeyBatch = [record for record in list_batch_records(batch) if (record.db, record.key) not in seen]
         seen.update(name for name in iter_names(unseen) if key_slot(name[1]) in self.shared_slots)
         return unseen
-
-
-def open_files(paths: Sequence[Path], until_s: int | None, scratch: Path) -> RestoreSource:
-    """Check the backup or the RDB files at `paths`, or replay the AOFs there up to the second `until_s`.
-
-    `scratch` is a directory for temporary files.
-
-    Raises: AdminError if a file is missing, unreadable or damaged, or the files do not have that second.
-    """
-    try:
-        is_backup = len(paths) == 1 and (paths[0] / MANIFEST_NAME).exists()
-        if not is_backup and all(find_aof_directories([path]) for path in paths):
-            return _replay_aofs(find_aof_directories(paths), until_s, scratch)
-        if until_s is not None:
-            stray = next((path for path in paths if not find_aof_directories([path])), paths[0])
-            raise AdminError(
-                f"--until needs the directory of a cluster that keeps its data, or those of its nodes, but {stray} has no "
-                "AOF. If the shell has expanded a pattern, put that in quotes"
-            )
-        return open_rdb_files(paths)
-    except OSError as error:
-        raise AdminError(f"{error.filename or paths[0]} cannot be read: {error.strerror or error}") from None
 
 
 def open_rdb_files(paths: Sequence[Path]) -> RestoreSource:
@@ -137,35 +110,6 @@ def _compare_checksums(manifest: BackupManifest, files: Sequence[ShardFile], dig
         size = file.path.stat().st_size
         fault = "has the wrong checksum" if size == shard.size else f"has {size:,} bytes instead of {shard.size:,}"
         raise AdminError(f"{file.path} {fault}: it is damaged, or from another backup. Use another copy")
-
-
-def _replay_aofs(directories: Sequence[Path], until_s: int | None, scratch: Path) -> RestoreSource:
-    """Return the data that the AOF `directories` had before the second `until_s`, or have now.
-
-    Raises: AdminError; OSError.
-    """
-    end_s = math.inf if until_s is None else until_s
-    if len(directories) == 1 and until_s is None and not has_roles(directories[0]):
-        try:
-            shards = [ShardPast(tuple(list_aof_files(directories[0])), slotmap.ALL_SLOTS)]
-        except CorruptAofError as error:
-            raise AdminError(f"the AOF in {directories[0]} cannot be read: {error}") from None
-    else:
-        shards = ClusterPast(directories).list_shards(end_s)
-    with ExitStack() as stack:
-        # A running node may delete its files meanwhile.
-        opened = {shard.files: [stack.enter_context(path.open("rb")) for path in shard.files] for shard in shards}
-        paths = {files: replay_aof(aof, end_s, Path(tempfile.mkdtemp(dir=scratch))) for files, aof in opened.items()}
-    files, seen_slots, shared_slots = [], 0, 0
-    for shard in shards:
-        files.append(ShardFile(paths[shard.files], slots_to_ranges(slotmap.bits_to_slots(shard.slots))))
-        shared_slots |= seen_slots & shard.slots
-        seen_slots |= shard.slots
-    fingerprint = hashlib.sha256(repr(directories).encode()).hexdigest()
-    time = "" if until_s is None else format_time(until_s)
-    source = RestoreSource(files, f"--until {time} {fingerprint}" if time else fingerprint, time, is_whole=True)
-    source.shared_slots = set(slotmap.bits_to_slots(shared_slots))
-    return source
 
 
 def _read_manifest(directory: Path) -> BackupManifest:

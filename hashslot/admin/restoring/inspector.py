@@ -15,8 +15,8 @@ from hashslot.admin.connection import AdminConnection
 from hashslot.admin.databases import has_database
 from hashslot.admin.primaries import Primaries
 from hashslot.admin.restoring.payloads import (
-    ALWAYS_ACCEPTED_BYTES,
     FIELD_EXPIRY_TAGS,
+    PLAIN_BYTES,
     PayloadChooser,
     UnsupportedKeyError,
     find_last_field_expiry_ms,
@@ -82,11 +82,11 @@ class PendingTable(Struct):
 
 
 class PreparedBatch(Struct):
-    """The keys of a batch that can be restored, and the number that have expired."""
+    """The keys of a batch that can be restored, and the databases and names of those that have expired."""
 
     keys: list[PendingKey] = field(default_factory=list)
     tables: list[PendingTable] = field(default_factory=list)
-    expired: int = 0
+    expired: list[tuple[int, bytes]] = field(default_factory=list)
 
 
 def _estimate_most_bytes(size: int, items: int) -> int:
@@ -150,7 +150,8 @@ class KeyInspector:
         now_ms = self.earliest_now_ms
         if min(filter(None, table.expiry_times_ms), default=math.inf) <= now_ms:
             live_rows = [row for row, expire_ms in enumerate(table.expiry_times_ms) if not 0 < expire_ms <= now_ms]
-            prepared.expired += len(table.keys) - len(live_rows)
+            times_ms = zip(table.keys, table.expiry_times_ms, strict=True)
+            prepared.expired += [(table.db, key) for key, expire_ms in times_ms if 0 < expire_ms <= now_ms]
             table = table.select(live_rows)
         for owner, own in self._split_by_owner(table).items():
             if owner is not None and self._is_plain(owner, own):
@@ -173,7 +174,7 @@ class KeyInspector:
         """Return whether the values of `table` are small, and `owner` is known to have their database and their types."""
         has_database = table.db == 0 or self._has_database.get((owner, table.db), False)
         has_types = self._chooser.plain_tags[owner].issuperset(map(itemgetter(0), table.payloads))
-        return has_database and has_types and max(table.sizes) <= _LARGE_VALUE_BYTES
+        return has_database and has_types and max(table.sizes) < PLAIN_BYTES
 
     def _prepare_records(self, records: Iterable[KeyRecord], prepared: PreparedBatch, refused: KeyExamples) -> None:
         """Add each of `records` to `prepared`, or else to `refused`."""
@@ -182,16 +183,16 @@ class KeyInspector:
             value: RawValue = record.value  # type: ignore[assignment]  # A cast would cost a call per key.
             expire_ms, slot, encoded = record.expire_ms, key_slot(record.key), value.encoded
             if expire_ms is not None and expire_ms <= now_ms:
-                prepared.expired += value.is_last
+                prepared.expired += [(record.db, record.key)] if value.is_last else []
                 continue
             pending = PendingKey(record, value, slot, expire_ms)
             is_whole = value.is_first and value.is_last
-            is_plain = is_whole and encoded[0] in plain_tags[owners[slot]] and len(encoded) <= ALWAYS_ACCEPTED_BYTES
+            is_plain = is_whole and encoded[0] in plain_tags[owners[slot]] and value.size < PLAIN_BYTES
             if is_plain and not record.db:
                 prepared.keys.append(pending)
             elif self._inspect(pending, now_ms, refused):
                 if is_whole and pending.gone_ms is not None and pending.gone_ms <= now_ms:
-                    prepared.expired += 1
+                    prepared.expired.append((record.db, record.key))
                 else:
                     prepared.keys.append(pending)
 
@@ -206,13 +207,14 @@ class KeyInspector:
         if not value.is_last:
             self._refused_key = None
         try:
-            self._require_database(key, pending.record.db)
+            if not self.has_database(key, pending.record.db):
+                raise UnsupportedKeyError(f"{self.primaries.find_owner(key).host} has no database {pending.record.db}")
             has_field_expiry = value.encoded[0] in FIELD_EXPIRY_TAGS
             if has_field_expiry and (last_ms := find_last_field_expiry_ms(value.encoded)) is not None:
                 pending.gone_ms = min(last_ms, pending.gone_ms or last_ms)
             is_gone = pending.gone_ms is not None and pending.gone_ms <= now_ms
             if not is_gone and (has_field_expiry or (value.is_first and value.is_last)):
-                pending.payload = self._chooser.choose(key, value.encoded)
+                pending.payload = self._chooser.choose(key, value.encoded, value.size)
         except UnsupportedKeyError as error:
             refused.add(key, str(error))
             if not value.is_last:
@@ -220,13 +222,12 @@ class KeyInspector:
             return False
         return True
 
-    def _require_database(self, key: bytes, database: int) -> None:
-        """Raise UnsupportedKeyError unless the owner of `key` has `database`."""
+    def has_database(self, key: bytes, database: int) -> bool:
+        """Return whether the owner of `key` has `database`. Raises: AdminError."""
         owner = self.primaries.find_owner(key)
         if (owner, database) not in self._has_database:
             self._has_database[owner, database] = has_database(owner, database)
-        if not self._has_database[owner, database]:
-            raise UnsupportedKeyError(f"{owner.host} has no database {database}")
+        return self._has_database[owner, database]
 
     def add_to_survey(self, batch: KeyBatch, survey: KeySurvey) -> None:
         """Dry-run the restore of `batch`: add the expired keys, refused keys and memory needed to `survey`.
@@ -234,7 +235,7 @@ class KeyInspector:
         Raises: AdminError if a primary fails or refuses all writes.
         """
         prepared = self.prepare(batch, survey.refused)
-        survey.expired += prepared.expired
+        survey.expired += len(prepared.expired)
         owners, needed_bytes = self.primaries.owners, survey.needed_bytes
         for each in prepared.tables:
             if any(each.table.expiry_times_ms):

@@ -11,14 +11,9 @@ from contextlib import suppress
 from hashslot.admin.connection import AdminError, CommandArg, ErrorReply
 from hashslot.admin.primaries import Primaries
 from hashslot.admin.restoring.inspector import PendingKey
-from hashslot.admin.restoring.payloads import UnsupportedKeyError, build_refusal, build_scratch_key, decode_value
+from hashslot.admin.restoring.payloads import UnsupportedKeyError, build_refusal, build_scratch_key, list_rebuild_requests
 from hashslot.admin.restoring.tally import quote_key
 from hashslot.node.persistence.encodings.strings import TAG_STRING
-from hashslot.node.persistence.payload import dump_chunks
-from hashslot.node.types import VALUE_TYPES
-from hashslot.node.types.rebuild import Recipient
-
-_RECIPIENT = Recipient(dump_chunks, has_producers=False)
 
 
 class LargeKey:
@@ -56,10 +51,9 @@ class LargeKey:
         if self.is_kept:
             return
         try:
-            value = decode_value(piece.value.encoded)
+            requests = list_rebuild_requests(self._scratch_key, piece.value.encoded)
         except UnsupportedKeyError as error:
             raise AdminError(f"{quote_key(self.record.key)} cannot be restored, because {error}") from None
-        requests = list(filter(None, VALUE_TYPES[type(value)].rebuild(self._scratch_key, value, _RECIPIENT)))
         if piece.value.encoded[0] == TAG_STRING:
             requests[0][0] = b"APPEND"
         if self.record.expire_ms is not None:

@@ -9,16 +9,19 @@ a server gives the same error for an unknown type and for one bad value.
 from __future__ import annotations
 
 import hashlib
+import re
 from collections import defaultdict
 from collections.abc import Iterator
 from functools import cache
-from itertools import count
+from itertools import chain, count
 
 from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply
 from hashslot.admin.primaries import Primaries
+from hashslot.admin.restoring.listpacks import ENTRY_BYTES, would_crash
 from hashslot.client.replies import parse_info_fields
 from hashslot.cluster.slots import key_slot
 from hashslot.formats.quantities import format_bytes
+from hashslot.health.observed import get_server_name
 from hashslot.node.binary.errors import PayloadError
 from hashslot.node.binary.primitives import RdbCursor
 from hashslot.node.persistence.encodings import hashes
@@ -29,11 +32,23 @@ from hashslot.node.persistence.options import (
     RDB_VERSION_VALKEY,
     SaveOptions,
 )
-from hashslot.node.persistence.payload import BAD_DATA, MAX_STRING, WRONG_FOOTER, dump, restore, wrap_encoded_value
+from hashslot.node.persistence.payload import (
+    BAD_DATA,
+    MAX_STRING,
+    WRONG_FOOTER,
+    dump,
+    dump_chunks,
+    restore,
+    wrap_encoded_value,
+)
+from hashslot.node.types import VALUE_TYPES
 from hashslot.node.types.hash import Hash
+from hashslot.node.types.rebuild import Recipient
 
 FIELD_EXPIRY_TAGS = frozenset((hashes.TAG_HASH_VALKEY, hashes.TAG_HASH_EXPIRING, hashes.TAG_HASH_LISTPACK_EX))
-ALWAYS_ACCEPTED_BYTES = 1_000_000
+PLAIN_BYTES = ENTRY_BYTES[0]
+"""A server that accepts an encoding accepts all its values below this size."""
+_ALWAYS_ACCEPTED_BYTES = 1_000_000
 """No server can be configured to refuse a request for a value of this size."""
 _MODULE_PREFIX_BYTES = 10
 """The type tag and the ID of a module type."""
@@ -79,6 +94,12 @@ def decode_value(encoded: bytes) -> object:
         raise UnsupportedKeyError(f"its value cannot be read: {error.__cause__ or error}") from None
 
 
+def list_rebuild_requests(key: bytes, encoded: bytes) -> list[list[bytes]]:
+    """Return the ordinary commands that add the value `encoded` to `key`. Raises: UnsupportedKeyError."""
+    value = decode_value(encoded)
+    return list(filter(None, VALUE_TYPES[type(value)].rebuild(key, value, Recipient(dump_chunks, has_producers=False))))
+
+
 def read_module_name(encoded: bytes) -> str:
     """Return the module type name of the RDB-encoded value `encoded`, or "" if it has one of Redis's core types."""
     if encoded[0] != TAG_MODULE_2:
@@ -117,7 +138,7 @@ class PayloadChooser:
     """Remembers which encodings each of the `primaries` accepts.
 
     `plain_tags` has each server's type tags for which `wrap_encoded_value` alone is known to give the right payload, up to
-    `ALWAYS_ACCEPTED_BYTES`. With it, a caller can skip `choose` for most keys.
+    `PLAIN_BYTES`. With it, a caller can skip `choose` for most keys.
     """
 
     def __init__(self, primaries: Primaries) -> None:
@@ -127,23 +148,24 @@ class PayloadChooser:
         self._size_limits: dict[AdminConnection, int] = {}
         self._versions: dict[AdminConnection, str] = {}
 
-    def choose(self, key: bytes, encoded: bytes) -> bytes:
+    def choose(self, key: bytes, encoded: bytes, size: int) -> bytes:
         """Convert the RDB-encoded value `encoded` to a RESTORE payload that the server owning `key` accepts.
+
+        `size` is as in `RawValue`.
 
         Raises: UnsupportedKeyError if there is none, or AdminError if the owner fails or refuses all writes.
         """
         owner, tag = self._primaries.find_owner(key), encoded[0]
-        self._require_size(owner, key, encoded)
-        payload = wrap_encoded_value(encoded)
-        if self._accepts(owner, key, payload):
-            if tag != TAG_MODULE_2 and tag not in FIELD_EXPIRY_TAGS:
-                self.plain_tags[owner].add(tag)
-            return payload
-        for converted in convert_value(encoded):
-            self._require_size(owner, key, converted)
-            if converted != payload and self._accepts(owner, key, converted):
-                return converted
-        raise UnsupportedKeyError(f"{owner.host} {self._explain_rejection(owner, payload)}")
+        payload, reason = wrap_encoded_value(encoded), ""
+        for candidate in chain([payload], (each for each in convert_value(encoded) if each != payload)):
+            self._require_size(owner, key, candidate)
+            if size >= PLAIN_BYTES and would_crash(candidate, version := self._read_version(owner)):
+                reason = f"is {version}, and would crash on the length of one of its elements: upgrade that server"
+            elif self._accepts(owner, key, candidate):
+                if candidate is payload and tag != TAG_MODULE_2 and tag not in FIELD_EXPIRY_TAGS:
+                    self.plain_tags[owner].add(tag)
+                return candidate
+        raise UnsupportedKeyError(f"{owner.host} {reason or self._explain_rejection(owner, payload)}")
 
     def _explain_rejection(self, owner: AdminConnection, payload: bytes) -> str:
         """Return why `owner` takes `payload` in no form, as the predicate of a sentence."""
@@ -152,14 +174,18 @@ class PayloadChooser:
             return "does not support the TTLs of its fields"
         if tag == TAG_MODULE_2:
             return f"does not support its type ({read_module_name(payload)})"
-        if owner not in self._versions:
-            self._versions[owner] = parse_info_fields(owner.execute("INFO", "server")).get("redis_version", "")
-        major = self._versions[owner].partition(".")[0]
-        if major.isdecimal() and int(major) < 7:
-            return f"is Redis {self._versions[owner]}, and this value needs at least Redis 7.0"
+        if re.match(r"redis [1-6]\.", version := self._read_version(owner)):
+            return f"is {version.capitalize()}, and this value needs at least Redis 7.0"
         if (owner, get_encoding(payload)) in self._verdicts:
             return f"does not support its type (RDB {tag})"
         return f"cannot read its value (RDB type {tag})"
+
+    def _read_version(self, owner: AdminConnection) -> str:
+        """Return the program and version of `owner`, such as "valkey 9.1.0"."""
+        if owner not in self._versions:
+            fields = parse_info_fields(owner.execute("INFO", "server"))
+            self._versions[owner] = f"{get_server_name(fields)} {fields.get(f'{get_server_name(fields)}_version', '')}"
+        return self._versions[owner]
 
     def _accepts(self, owner: AdminConnection, key: bytes, payload: bytes) -> bool:
         """Return whether `owner` can decode `payload`, the DUMP payload for `key`.
@@ -181,7 +207,7 @@ class PayloadChooser:
 
     def _require_size(self, owner: AdminConnection, key: bytes, value: bytes) -> None:
         """Raise UnsupportedKeyError if a request for `key` and `value` is too large for `owner`."""
-        if len(value) <= ALWAYS_ACCEPTED_BYTES:
+        if len(value) <= _ALWAYS_ACCEPTED_BYTES:
             return
         if owner not in self._size_limits:
             replies = owner.execute_many([("CONFIG", "GET", name) for name in _SIZE_SETTINGS])

@@ -17,7 +17,7 @@ from hashslot.admin.restoring.inspector import KeySurvey, PendingKey, PendingTab
 from hashslot.client.replies import parse_info_fields
 from hashslot.formats.quantities import format_bytes
 
-_RESERVE_BYTES = 256 << 10
+RESERVE_BYTES = 256 << 10
 """Left free for the buffers of connections, and for tables that grow in steps."""
 
 
@@ -75,7 +75,7 @@ def require_room_for_large_values(survey: KeySurvey, *, may_overlap: bool) -> No
     for server, peak in survey.peak_bytes.items():
         state = read_memory_state(server)
         room = state.limit if may_overlap else state.room
-        needed = peak + _RESERVE_BYTES
+        needed = peak + RESERVE_BYTES
         if needed > room and _can_evict(server, state, gets_ttls=server in survey.owners_with_ttls):
             raise AdminError(
                 f"{server.host} may need {format_bytes(needed)} while it takes a large value, and would evict keys beyond "
@@ -88,8 +88,11 @@ def _can_evict(server: AdminConnection, state: MemoryState, *, gets_ttls: bool) 
     """Return whether the policy of `server` finds keys to evict. `gets_ttls` says that it will get keys with a TTL."""
     if not state.evicts:
         return False
-    if gets_ttls or not state.policy.startswith("volatile-"):
-        return True
+    return gets_ttls or not state.policy.startswith("volatile-") or has_ttls(server)
+
+
+def has_ttls(server: AdminConnection) -> bool:
+    """Return whether `server` has a key with a TTL. Raises: AdminError."""
     databases = parse_info_fields(server.execute("INFO", "keyspace")).values()
     return any("expires=0" not in database.split(",") for database in databases)
 
@@ -109,7 +112,7 @@ class EvictionGuard:
         if not state.evicts:
             return len(keys)
         totals = list(accumulate(map(PendingKey.estimate_most_bytes, keys)))
-        count = bisect_right(totals, state.room - _RESERVE_BYTES)
+        count = bisect_right(totals, state.room - RESERVE_BYTES)
         if not count:
             if not _can_evict(server, state, gets_ttls=keys[0].record.expire_ms is not None):
                 return 1  # If the key does not fit, the server refuses it.
@@ -122,7 +125,7 @@ class EvictionGuard:
     def has_room_for(self, pending: PendingTable) -> bool:
         """Return whether its owner can store all of `pending` without evicting. Raises: AdminError if it has evicted."""
         state = self._read_state(pending.owner)
-        return not state.evicts or pending.estimate_most_bytes() <= state.room - _RESERVE_BYTES
+        return not state.evicts or pending.estimate_most_bytes() <= state.room - RESERVE_BYTES
 
     def _read_state(self, server: AdminConnection) -> MemoryState:
         """Return the memory state of `server`, which is current if the server evicts. Raises: AdminError if it has."""

@@ -1,7 +1,8 @@
 """Write keys to the current owners of their slots. Performs I/O.
 
 Each key is sent with RESTORE and without REPLACE, so the owner itself decides atomically whether it exists, and a restore
-can be repeated. To replace such a key, it is sent a second time.
+can be repeated. To replace such a key, it is sent a second time. A key that has expired replaces one too: an expiry time in
+the past deletes it.
 """
 
 from __future__ import annotations
@@ -20,12 +21,14 @@ from hashslot.admin.restoring.large_keys import LargeKey
 from hashslot.admin.restoring.payloads import build_refusal, convert_value, is_payload_rejection
 from hashslot.admin.restoring.room import EvictionGuard
 from hashslot.admin.restoring.tally import LiveKeys, RestoreTally
+from hashslot.cluster.slots import key_slot
 from hashslot.node.persistence.payload import wrap_encoded_value
-from hashslot.node.persistence.raw_values import KeyBatch
+from hashslot.node.persistence.raw_values import KeyBatch, RawValue
 from hashslot.node.persistence.records import KeyRecord
 from hashslot.node.protocol.resp import encode_request
 
 _MAX_THREADS = 16
+_NO_VALUE = RawValue(b"\0\0", 2)
 
 
 class KeyWriter:
@@ -51,18 +54,23 @@ class KeyWriter:
             with ThreadPoolExecutor(_MAX_THREADS) as pool:
                 for batch in batches:
                     prepared = self._inspector.prepare(batch, self.tally.refused)
-                    self.tally.expired += prepared.expired
+                    self.tally.expired += len(prepared.expired)
                     whole = self._write_tables(prepared.tables, pool)
                     for pending in prepared.keys:
                         pending.replaces = self._expects_existing
                         if pending.value.is_first and pending.value.is_last:
                             whole.append(pending)
-                        else:
-                            self._write_piece(pending)
-                    self._write_whole_keys(whole, pool)
+                        elif not self._write_piece(pending):
+                            prepared.expired.append((pending.record.db, pending.record.key))
+                    self._write_whole_keys(whole + self._list_deletions(prepared.expired), pool)
         finally:
             self._abandon_large_key()
         self._guard.require_no_evictions()
+
+    def _list_deletions(self, names: list[tuple[int, bytes]]) -> list[PendingKey]:
+        """Return the requests that delete the expired keys `names`, if existing keys are to be replaced."""
+        records = [build_deletion(db, key) for db, key in names if self._replaces and self._inspector.has_database(key, db)]
+        return [PendingKey(record, _NO_VALUE, key_slot(record.key), 1, replaces=True) for record in records]
 
     def _write_tables(self, tables: list[PendingTable], pool: ThreadPoolExecutor) -> list[PendingKey]:
         """Offer `tables` to their owners once, in parallel, and return the keys that have no final result yet."""
@@ -122,10 +130,10 @@ class KeyWriter:
         obstacle, restored = "", []
         for pending, reply in zip(own, replies, strict=True):
             if not isinstance(reply, ErrorReply):
-                if pending.replaces:
-                    self._count_existing(pending.record, pending.gone_ms)
-                else:
+                if not pending.replaces:
                     restored.append(pending.gone_ms)
+                elif pending.value is not _NO_VALUE:
+                    self._count_existing(pending.record, pending.gone_ms)
             elif reply.text.startswith("BUSYKEY") and not self._replaces:
                 self._count_existing(pending.record, pending.gone_ms)
             elif reply.text.startswith("BUSYKEY"):
@@ -152,8 +160,8 @@ class KeyWriter:
         for keys in (self.tally.refused, self.tally.unreadable):
             keys.add(pending.record.key, f"{owner.host} cannot read its value")
 
-    def _write_piece(self, piece: PendingKey) -> None:
-        """Send one `piece` of a large key, and count the key after the last."""
+    def _write_piece(self, piece: PendingKey) -> bool:
+        """Send one `piece` of a large key, and count the key after the last. Return False if it has expired by then."""
         if piece.value.is_first:
             self._abandon_large_key()
             self._large_key = LargeKey(self._primaries, piece, replaces=self._replaces)
@@ -163,14 +171,15 @@ class KeyWriter:
             self._guard.count_fitting(large_key.owner, [piece])
         large_key.add(piece)
         if not piece.value.is_last:
-            return
-        if not large_key.finish():
+            return True
+        if not (is_alive := large_key.finish()):
             self.tally.expired += 1
         elif large_key.existed:
             self._count_existing(piece.record, large_key.gone_ms)
         else:
             self._count_restored(piece.record.db, [large_key.gone_ms])
         self._large_key = None
+        return is_alive
 
     def _abandon_large_key(self) -> None:
         """Delete the pieces of a large key that will not be completed."""
@@ -188,6 +197,11 @@ class KeyWriter:
         """Count the key of `record` as already present on the target. `gone_ms` is its expiry time, or None."""
         self.tally.existing.add(record.key)
         self.tally.existing_keys.add(record.db, gone_ms)
+
+
+def build_deletion(database: int, key: bytes) -> KeyRecord:
+    """Return a record that makes a replacing `KeyWriter` delete `key`."""
+    return KeyRecord(database, key, _NO_VALUE, 1)
 
 
 def _send_table(pending: PendingTable) -> list[Any]:

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import tempfile
+from contextlib import redirect_stdout
 from pathlib import Path
 from random import Random
 from unittest.mock import patch
 
-from hashslot.admin.backup.source import open_files
+from hashslot.admin.backup.aof_source import open_files
 from hashslot.admin.byte_progress import ignore_progress
 from hashslot.admin.connection import AdminError
 from hashslot.admin.restoring.payloads import decode_value
@@ -55,7 +56,7 @@ class PastMoments:
     def check(self) -> None:
         directories = [host.directory for host in self._world.hosts if any(host.directory.glob("*/*.manifest"))]
         for second, expected in self._moments:
-            with tempfile.TemporaryDirectory() as scratch, patch("os.fsync"):
+            with tempfile.TemporaryDirectory() as scratch, patch("os.fsync"), redirect_stdout(None):
                 try:
                     batches = open_files(directories, second, Path(scratch)).read_batches(ignore_progress)
                     records = [record for batch in batches for record in list_batch_records(batch)]

@@ -63,6 +63,7 @@ class SequentialRun:
             self._check_bus_logins()
         self._check_data()
         self._check_memory(initial_memory)
+        actors.sleep(2.0)  # Each primary must record that the last second has begun.
         past.check()
 
     def _check_bus_logins(self) -> None:

@@ -6,8 +6,15 @@ from contextlib import ExitStack
 
 import pytest
 
+from hashslot.admin.backup import server_copy
 from tests.support.processes.cluster import ProcessCluster
 from tests.support.processes.servers import start
+
+
+@pytest.fixture
+def short_waits(monkeypatch):
+    monkeypatch.setattr(server_copy, "_QUIET_S", 0)
+    monkeypatch.setattr(server_copy, "_RETRY_S", 0.05)
 
 
 @pytest.fixture

@@ -179,7 +179,7 @@ def test_same_command_continues_after_ctrl_c_a_dead_node_and_lost_keys(backup, c
     inject(monkeypatch, KeyWriter, "_write_whole_keys", raising(KeyboardInterrupt()), call=2)
     assert "The restore is unfinished" in run(*restore, status=130).output
     assert MARKER_KEY in read_all(*nodes.servers)
-    assert "is not empty" in run(*restore[:2], backup / "shard-1.rdb", backup / "shard-1.rdb", status=1).output
+    assert "other data is unfinished" in run(*restore[:2], backup / "shard-1.rdb", backup / "shard-1.rdb", status=1).output
     inject(monkeypatch, KeyWriter, "_write_whole_keys", lambda: nodes.kill(0), call=3)
     assert "The restore is unfinished" in run(*restore, status=1).output
     nodes.restart(0)

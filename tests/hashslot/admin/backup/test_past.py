@@ -6,12 +6,12 @@ import hashlib
 import math
 import os
 import shutil
-import time
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
-from hashslot.admin.backup.past import ClusterPast, format_time
+from hashslot.admin.backup.past import ClusterPast
 from hashslot.admin.connection import AdminError
 from hashslot.cluster.slotmap import bits_to_slots
 from hashslot.cluster.slots import key_slot, slots_to_ranges
@@ -22,6 +22,7 @@ from hashslot.node.persistence.rdb import RdbWriter
 from hashslot.node.settings.config import Config
 from tests.hashslot.admin.backup.datasets import connect, fill, read_all
 from tests.support.admin_tool import run
+from tests.support.faults.clocks import pass_second
 from tests.support.processes.polling import until
 
 ALL, LOW, HIGH = ((0, 16383),), ((0, 99),), ((100, 16383),)
@@ -76,13 +77,6 @@ def test_time_without_a_complete_aof_is_refused(tmp_path):
     records = [RoleRecord(0, "s", 1, ALL), RoleRecord(5000, "s", 1, ALL, lacks_data=True), RoleRecord(9000, "s", 1, ALL)]
     with pytest.raises(AdminError, match="00:00:10Z"):
         ClusterPast([write_node(tmp_path, records)]).list_shards(7)
-
-
-def pass_second():
-    """Wait for the next whole second, and return it."""
-    second = int(time.time()) + 1
-    until(lambda: time.time() > second + 0.01, "the next second")
-    return format_time(second)
 
 
 def rewrite(server):
@@ -165,29 +159,29 @@ def test_oldest_files_give_way_to_the_limits(cluster, setting):
     nodes = cluster(shards=1, appendonly="yes")
     server, aof = nodes.servers[0], nodes.directory_of(0) / "appendonlydir"
     server.client.set("large", b"x" * 10_000)
-    pass_second()
-    earliest_s = ClusterPast([aof]).find_earliest_s()
+    earliest_s = until(lambda: ClusterPast([aof]).find_earliest_s(), "recorded")
     rewrite(server)
     assert ClusterPast([aof]).find_earliest_s() == earliest_s
     server.client.config_set(*setting)
     until(lambda: [path.name for path in (aof / "retained").iterdir()] == ["roles.jsonl"], "deleted")
-    assert ClusterPast([aof]).find_earliest_s() > earliest_s
+    until(lambda: (ClusterPast([aof]).find_earliest_s() or 0) > earliest_s, "moved on")
     server.client.config_set("aof-retention", 0)
     rewrite(server)
     assert not (aof / "retained").exists()
 
 
-@pytest.mark.parametrize(("free_mb", "kept"), [(5000, 2), (1024.015, 1), (1000, 0)])
-def test_oldest_files_give_way_before_the_disk_is_full(tmp_path, monkeypatch, free_mb, kept):
-    aof = write_node(tmp_path / "appendonlydir", [RoleRecord(0, "s", 1, ALL)], [(0, 10), (10, 20), (20, None)])
+@pytest.mark.parametrize(("size_mb", "free_mb", "kept"), [(3000, 1025, 2), (10, 1020, 1), (10, 1010, 0)])
+def test_oldest_files_give_way_before_the_disk_is_full(tmp_path, monkeypatch, size_mb, free_mb, kept):
+    records = [RoleRecord(s * 1000, "s", 1, ALL, file=f"{s}.rdb", end_ms=s * 1000 + 9000) for s in (0, 10, 20)]
+    aof = write_node(tmp_path / "appendonlydir", records, [(0, 10), (10, 20), (20, None)])
     (aof / "retained" / "20.rdb").rename(aof / "20.rdb")
     for name in ("0.rdb", "10.rdb"):
-        os.truncate(aof / "retained" / name, 10_000)
+        os.truncate(aof / "retained" / name, size_mb << 20)  # The disk's room is the only default limit.
     config = Config()
     config.load("dir", [str(tmp_path)])
-    usage = SimpleNamespace(total=1 << 40, free=int(free_mb * 2**20) - 20_000)
+    usage = SimpleNamespace(total=1 << 40, free=free_mb << 20)
     monkeypatch.setattr(shutil, "disk_usage", lambda path: usage)
-    AofRetention(SimpleNamespace(config=config), AofDirectory(config), bool)._prune(now_s=30)
+    AofRetention(SimpleNamespace(config=config), AofDirectory(config), Mock())._prune(30_000)
     assert [each.start_s for each in list_generations(aof)] == [0, 10, 20][2 - kept :]
 
 

@@ -81,7 +81,7 @@ def test_renamed_destination_of_a_compaction_rule_is_refused(single):
         ((".", "--until", "2999-01-01T00:00:00Z"), "in the future"),
         ((".", "--follow"), "needs the URL"),
         (("127.0.0.1:1", "--until", "10m"), "Give its directory"),
-        (("redis://127.0.0.1:1/1",), "see --db"),
+        (("redis://127.0.0.1:1/1",), "pass --only-db 1"),
         (("missing",), "does not exist"),
     ],
 )

@@ -10,7 +10,7 @@ from unittest.mock import ANY
 import pytest
 
 from hashslot.admin.backup import dumps, server_copy
-from hashslot.admin.backup.finish_request import FinishRequest
+from hashslot.admin.backup.other_writers import OtherWriters
 from hashslot.admin.connection import AdminConnection
 from hashslot.client.options import ConnectOptions
 from hashslot.formats.host_port import HostPort
@@ -18,27 +18,14 @@ from hashslot.health.restore_marker import MARKER_KEY
 from hashslot.node.base.subprocesses import build_hashslot_command
 from hashslot.node.persistence import raw_values
 from tests.hashslot.admin.backup.datasets import LIBRARY, connect, fill, read_all
+from tests.hashslot.admin.backup.following import COMPLETE, NO_REPLICATION, follow
 from tests.hashslot.admin.backup.injection import inject
 from tests.support.admin_tool import run
 from tests.support.processes.polling import until
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.usefixtures("short_waits")]
 
 KINDS = ("hashslot", "redis", "redis8", "valkey")
-COMPLETE = "The copy is complete"
-NO_REPLICATION = ("--rename-command", "PSYNC", "", "--rename-command", "SYNC", "")
-
-
-@pytest.fixture(autouse=True)
-def short_waits(monkeypatch):
-    monkeypatch.setattr(server_copy, "_QUIET_S", 0)
-    monkeypatch.setattr(server_copy, "_RETRY_S", 0.05)
-
-
-def follow(monkeypatch, steps, *arguments, status=0):
-    """Run `restore --follow`, with one round of copying at each `yield` of `steps`, and finish after the last."""
-    monkeypatch.setattr(FinishRequest, "is_made", lambda _: next(steps, True) is True)
-    return run("restore", *arguments, "--follow", "--yes", status=status).output
 
 
 @pytest.mark.parametrize("options", [(), NO_REPLICATION], ids=["replication", "scan"])
@@ -148,6 +135,7 @@ def read_owners(server):
 
 
 def test_comparison_finds_each_kind_of_difference(single, monkeypatch):
+    monkeypatch.setattr(OtherWriters, "require_none", lambda _: None)
     source, target = single("redis8"), single()
     fill(source, has_field_ttls=True)
     source.client.mset({"value": 1, "type": 1, "expiry": 1, "missing": 1})
@@ -155,14 +143,15 @@ def test_comparison_finds_each_kind_of_difference(single, monkeypatch):
     source.client.hset("field TTLs", "f", 1)
     source.client.rpush("order", 1, 2)
     source.client.xadd("group", {"n": 1})
+    source.client.sadd("empty member", "a", "")
 
     def steps():
         changes = target.client.pipeline().set("value", 2).delete("type", "missing").rpush("type", 1)
         changes.expire("expiry", 9000).zadd("scores", {"a": -2}).hexpire("field TTLs", 9000, "f")
-        changes.lmove("order", "order").xgroup_create("group", "g").execute()
+        changes.lmove("order", "order").xgroup_create("group", "g").srem("empty member", "").execute()
         yield
 
-    assert "differed in 8 keys" in follow(monkeypatch, steps(), target.address, source.address)
+    assert "differed in 9 keys" in follow(monkeypatch, steps(), target.address, source.address)
     assert read_all(target) == read_all(source)
 
 
@@ -228,7 +217,8 @@ def test_copy_is_kept_if_the_source_restarts_with_less_data(single, monkeypatch)
     assert target.client.exists("lost in the crash")
 
 
-def test_key_that_only_the_target_has_is_named_and_kept(single, monkeypatch):
+def test_key_that_only_the_target_has_is_kept_even_if_its_writer_is_not_noticed(single, monkeypatch):
+    monkeypatch.setattr(OtherWriters, "require_none", lambda _: None)
     source, target = single(), single()
 
     def steps():
