@@ -32,8 +32,8 @@ redis_sentinel_async = factories.redis_sentinel_async()
 
 _PLAN_FLAGS = {
     "hashslot_plan": "List the requests to standalone fixtures that a cluster would reject, and propose hash tags.",
-    "hashslot_plan_check": "Like --hashslot-plan, and fail if there is such a request.",
-    "hashslot_plan_strict": "Like --hashslot-plan-check, but an unknown or uncertain verdict fails too.",
+    "hashslot_plan_check": "Like --hashslot-plan, and fail if there is such a request, or nothing was recorded.",
+    "hashslot_plan_strict": "Like --hashslot-plan-check, but an uncertain verdict fails too.",
 }
 _EXPLORE_OPTIONS = {
     "allow": "Further exceptions that count as the injected error, such as myapp.CacheError.",

@@ -48,7 +48,8 @@ def cluster() -> None:
     Redis or Valkey. NODE is an address, a node ID, a unique prefix of one, or a human-readable node name.
 
     For a cluster that `hashslot up` runs, the commands find the password and the TLS options. You can also leave out its
-    address, unless the next argument is an address or a number.
+    address, unless the next argument is an address or a number. A command that can change data then needs --dir, or a
+    confirmation at a terminal.
 
     Commands that change the cluster print their plan and ask for confirmation: --yes skips the question, and --dry-run
     only prints the plan. If Ctrl-C stops a move of slots, the command says how to finish it.

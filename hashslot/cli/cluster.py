@@ -7,7 +7,9 @@ used, because `hashslot --help` imports this module.
 from __future__ import annotations
 
 import copy
+import os
 import socket
+import sys
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -26,6 +28,11 @@ if TYPE_CHECKING:
     from hashslot.local.records.running import RunningServer
 
 _CONNECT_TIMEOUT_S = 0.5
+_KEEPING_DATA = frozenset(
+    ("info", "check", "list-discarded", "backup", "set-timeout", "add-node", "add-shard", "reshard", "rebalance", "failover")
+)
+_REPORTS = frozenset((b"get", b"len", b"list", b"latest", b"history", b"histogram", b"doctor", b"users", b"getuser"))
+"""The administrative subcommands that only read."""
 _DIRECTORY_OPTION = click.Option(
     ["--dir", "local_directory"], type=click.Path(path_type=Path), help="Choose the local cluster that has this directory."
 )
@@ -59,6 +66,8 @@ class _LocalCommand(click.Command):
             directory = options.get("local_directory")
             has_default = not self._arguments[self._position].required
             address = _find_address(Path(directory) if isinstance(directory, str) else None, has_default=has_default)
+            if address and directory is None and self._needs_confirmation(options, positional):
+                _confirm_local_cluster(ctx, address, asks=self.name == "call" or bool(options.get("yes")))
         if address:
             index = len(args) if self._position else 0
             if not ctx.allow_interspersed_args:
@@ -72,6 +81,12 @@ class _LocalCommand(click.Command):
                 hint = "An argument with a colon or only digits counts as CLUSTER. If it is not, give the address too."
                 raise click.UsageError(f"{error.format_message()}\n{hint}", ctx) from None
             raise
+
+    def _needs_confirmation(self, options: dict[str, Any], positional: list[str]) -> bool:
+        """Return whether the command can change data with these unconverted `options` and `positional` arguments."""
+        if self.name == "call":
+            return bool(positional) and _can_change_data([os.fsencode(argument) for argument in positional])
+        return self.name not in _KEEPING_DATA and not options.get("dry_run")
 
     def _split(self, ctx: click.Context, args: list[str]) -> tuple[dict[str, Any], list[str]]:
         """Return the unconverted options and the positional arguments in `args`."""
@@ -101,6 +116,32 @@ class _LocalCommand(click.Command):
         if stored is not None and entry.host == "localhost" and not (entry.tls or params.get("tls")):
             entry = replace(entry, host=next(node.host for node in servers[0].nodes if node.port == entry.port))
         self._callback(entry=entry, stored_options=stored, **params)
+
+
+def _can_change_data(request: list[bytes]) -> bool:
+    """Return whether `request` is a write, a script, an administrative change or unknown."""
+    from hashslot.formats.command_table import get_command_table
+    from hashslot.node.protocol.registry import Flag
+    from hashslot.node.replication.recorder import is_script_call
+
+    table = get_command_table()
+    command = table.find_by_full_name(b"|".join(request[:2])) or table.find(request[0])
+    if command is None or command.flags & Flag.WRITE or is_script_call(request):
+        return True
+    return bool(command.flags & Flag.ADMIN) and not (len(request) > 1 and request[1].lower() in _REPORTS)
+
+
+def _confirm_local_cluster(ctx: click.Context, address: str, *, asks: bool) -> None:
+    """Require a terminal, because an unset variable also leaves out the address. Confirm the choice there if it `asks`.
+
+    Raises: click.UsageError or click.Abort.
+    """
+    if not sys.stdin.isatty():
+        raise click.UsageError(
+            f"This command can change data. Give the cluster's address, such as {address}, or --dir.", ctx
+        )
+    if asks:
+        click.confirm(f"No address was given. Run this on your local cluster at {address}?", abort=True, err=True)
 
 
 def _is_address(text: str) -> bool:

@@ -166,6 +166,7 @@ def show_help(ctx: click.Context, /, names: tuple[str, ...]) -> None:
 @click.option("--restart", is_flag=True, help="Restart nodes that exit.")
 @click.option("--with-parent", is_flag=True, help="Stop when the parent process exits.")
 @click.option("--accept-data-loss", is_flag=True, help="Let shards that have lost files or writes serve what they have.")
+@click.option("--allow-eviction", is_flag=True, help="Let a lower --maxmemory evict keys of the cluster in --dir.")
 @click.option("--standalone", is_flag=True, help="Start one temporary server that is not in cluster mode.")
 @click.option("--rehearse", is_flag=True, help="For tests: open a control port for faults, the clock and the reset.")
 @click.option(

@@ -10,6 +10,7 @@ import os
 import sys
 from collections.abc import Sequence
 from contextlib import nullcontext
+from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn
 
 from hashslot.node.base.version import (
@@ -73,8 +74,25 @@ def serve(config: Config, arguments: Sequence[str]) -> NoReturn:
     from hashslot.node.runtime.process import EXIT_ON_STDIN_EOF_VARIABLE, run_node
 
     has_launcher = os.environ.get(EXIT_ON_STDIN_EOF_VARIABLE)
+    if not has_launcher:
+        _refuse_member_directory(config)
     with nullcontext() if has_launcher else record_running(build_node_record(config)):
         sys.exit(run_node(config, arguments, early_sockets=early_sockets))
+
+
+def _refuse_member_directory(config: Config) -> None:
+    """Exit with status 1 if `dir` is that of a node of `hashslot up` or of the image, which keep its logins elsewhere."""
+    directory = Path(config.dir).resolve()
+    is_of_up = directory.name.isdigit() and (directory.parent / "cluster.json").exists()
+    is_of_image = not config.cluster_enabled and (directory / "protection.json").exists()
+    if (is_of_up or is_of_image) and (directory / "nodes.conf").exists():
+        print(
+            f"hashslot: {directory} belongs to a node of a cluster. This server would change its files, and serve them "
+            "without its password. To read the data, start a server in an empty directory, and load the cluster's directory "
+            "into it with `hashslot cluster restore`.",
+            file=sys.stderr,
+        )
+        sys.exit(1)
 
 
 def _read_release(variable: str, releases: dict[str, str]) -> str:

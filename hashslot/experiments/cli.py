@@ -23,6 +23,7 @@ from hashslot.formats.printing import echo
 from hashslot.local.launching.cluster_options import CommandWithSettings
 from hashslot.sweeps.cli import (
     ScenarioCommand,
+    check_inputs_survive,
     check_output_files,
     parse_assignments,
     save_report,
@@ -136,6 +137,7 @@ def experiment(access: ConnectOptions, scenario: str | None, assignments: tuple[
         if flags["show"]:
             click.echo(_format_as_toml(loaded, plans[0]))
         else:
+            check_inputs_survive(flags["files"], loaded, given)
             _run_and_report(loaded, plans, flags)
     except ScenarioError as error:
         echo(f"hashslot experiment: {error}", err=True)

@@ -7,7 +7,8 @@ import os
 import re
 import sys
 from collections.abc import Callable, Collection, Iterable, Mapping
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
+from itertools import product
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -19,6 +20,7 @@ from hashslot.node.base.hidden_passwords import mask_url
 
 if TYPE_CHECKING:
     from hashslot.sweeps.report import Report
+    from hashslot.sweeps.scenario import Scenario
 
 _MAX_EVENTS = 40
 _MAX_LINE_LENGTH = 500
@@ -186,6 +188,7 @@ def _run_and_report(name: str, parameters: Mapping[str, Any], flags: Mapping[str
 
     check_output_files(flags["files"], flags["figure"])
     scenario = load_scenario(name)
+    check_inputs_survive(flags["files"], scenario, parameters)
     seeds = range(flags["seed"], flags["seed"] + flags["seeds"])
     with _create_progress_bar() as on_progress:
         report = Report(scenario, run_sweep(scenario, parameters, seeds, flags["jobs"] or 0, on_progress))
@@ -206,6 +209,17 @@ def check_output_files(files: Collection[Path], figure: str) -> None:
         check_writable(path)
     if figure and not any(path.suffix.lower() == ".svg" for path in files):
         echo("Warning: --figure has no effect without a chart. To draw one, add -o FILE.svg.", err=True)
+
+
+def check_inputs_survive(files: Collection[Path], scenario: Scenario, parameters: Mapping[str, Any]) -> None:
+    """Raise ScenarioError if one of the output `files` is named by the `parameters` or the defaults of `scenario`."""
+    from hashslot.simulation.values import ScenarioError, list_values
+
+    for name, values in (*scenario.defaults.items(), *parameters.items()):
+        for value, path in product(list_values(values), files):
+            with suppress(OSError, ValueError):
+                if isinstance(value, str | Path) and path.samefile(value):
+                    raise ScenarioError(f"--out would replace {path}, which is the input of {name}. Choose another name.")
 
 
 def check_writable(path: Path) -> None:

@@ -27,6 +27,7 @@ from hashslot.local.launching import changed_logins, cluster_dir, relocation, re
 from hashslot.local.launching.children import LOG_FILE, SECRET_FILE, ChildNode
 from hashslot.local.launching.cluster_dir import ClusterManifest, StoredMember, StoredMembership
 from hashslot.local.launching.launch_options import LaunchOptions
+from hashslot.local.launching.lower_limit import require_no_eviction
 from hashslot.local.launching.node_options import (
     SYNC_SETTINGS,
     choose_admin_login,
@@ -158,6 +159,9 @@ class ClusterSetup:
         notices += self._adopt_options(requested, stored)
         if (target := self.settings.loaded_target) is not None:
             self._adopt_options(self._fit_to_target(requested, target), stored)
+        if stored is not None and not requested.allow_eviction:
+            directories = [path for path, _ in cluster_dir.read_saved_states(self.directory)]
+            require_no_eviction(directories, self._parse_stored_options(stored), self.settings)
         notices += self._protect(stored)
         if stored is not None:
             notices += self._move_to_requested_addresses(stored)
@@ -489,6 +493,13 @@ class ClusterSetup:
             )
         tls = stored.tls if requested.tls is None else requested.tls
         return replace(stored, options=tuple(requested.options), tls=tls)
+
+    def _parse_stored_options(self, stored: ClusterManifest) -> Config:
+        """Return the settings of the `stored` cluster, or the defaults if its options are no longer valid."""
+        try:
+            return self._parse_node_options(stored.options)
+        except LaunchError:
+            return Config()
 
     def _parse_node_options(self, options: Sequence[str], defaults: Mapping[str, str] = {}) -> Config:
         """Parse the node `options` on top of `defaults` as a node would, so that errors are reported before anything starts.

@@ -24,6 +24,8 @@ class LaunchOptions(Struct, omit_defaults=True):
     """Stop when the process that started the launcher exits."""
     accept_data_loss: bool = False
     """Make a shard serve the data that it has, if none of its nodes is known to have all."""
+    allow_eviction: bool = False
+    """Allow `options` to lower `maxmemory` below what the nodes may hold."""
     clustered: bool = True
     """If False, each node is a standalone server."""
     options: list[str] = field(default_factory=list)

@@ -105,8 +105,9 @@ class SuiteSummary:
             cause.databases.add(find_database(culprit))
 
     def passes_check(self, *, strict: bool) -> bool:
-        """Return whether the suite has no problem and, if `strict`, leaves no doubt."""
-        return not strict if self._report is None else self._report.passes_check(strict=strict)
+        """Return whether the suite has recorded keys, has no problem and, if `strict`, leaves no doubt."""
+        report = self._report
+        return report is not None and report.verdict != "unknown" and report.passes_check(strict=strict)
 
     def format_lines(self, *, is_verbose: bool) -> Iterator[str]:
         """Yield the verdict, the problems with their source lines and tests, and the fixes."""

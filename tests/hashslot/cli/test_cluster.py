@@ -44,7 +44,7 @@ def test_subcommands_need_no_address_password_or_certificate():
     run("cluster", "reshard", "--ranges", 3300, "--to", f"127.0.0.1:{port + 1}", "--method", "classic", "--yes")
     assert f"{port + 1}: 1" in run("cluster", "call", "DBSIZE")
     run("cluster", "call", port, "--only", "primaries", "FLUSHALL")
-    run("cluster", "restore", "saved", "--yes")
+    run("cluster", "restore", "--dir", "data", "saved", "--yes")
     run("cluster", "set-timeout", "5s")
     assert "rejected the password" in run("cluster", "check", "-a", "wrong", status=1)
     assert "Missing argument 'NODE'" in run("cluster", "del-node", port, "--yes", status=2)

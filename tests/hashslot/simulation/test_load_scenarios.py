@@ -200,3 +200,10 @@ def test_placement_reads_lines_that_look_like_a_table_as_keys_only_under_a_heade
         run("placement", keys=each, scheme="slots", nodes=4).rows()[0] for each in (tmp_path / "keys", lambda: keys)
     )
     assert from_file["largest_over_mean"] == from_function["largest_over_mean"]
+
+
+def test_output_does_not_replace_the_input(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (file := tmp_path / "keys.csv").write_text("key,requests\na,1\n")
+    result = CliRunner().invoke(simulate, ["what-if", f"of={file}", "--out", "keys.csv"])
+    assert result.exit_code == 2 and "is the input of" in result.output and file.read_text() == "key,requests\na,1\n"

@@ -74,6 +74,12 @@ def test_problems_are_listed_with_their_tests_and_lines(suite, flags, status):
     assert result.ret == status and "  hash tags user:{*}:*" in result.outlines and "secret" not in result.stdout.str()
 
 
+@pytest.mark.parametrize(("selection", "status"), [("harmless", 0), ("plain", 1)])
+def test_check_fails_if_nothing_was_recorded(suite, selection, status):
+    suite.makepyfile(test_plain="def test_plain(): pass")
+    assert suite.runpytest_inprocess("--hashslot-plan-check", "-k", selection).ret == status
+
+
 @pytest.mark.parametrize(
     ("selection", "verdict", "status"),
     [("harmless", "Yes", 0), ("harmless or lost_trace", "Uncertain", 1), ("plain", "Unknown", 1)],
