@@ -32,7 +32,7 @@ GROUPS = {
     "packaging": ("deploy/test_build_native.py", "system/packaging"),
     "resources": ("bench", "system/resources"),
     "simulation": ("hashslot/simulation", "hashslot/sweeps", "system/simulation"),
-    "tools": ("deploy", "hashslot"),
+    "tools": ("deploy", "hashslot", "system/restores"),
     "upgrade": ("system/generated/test_rolling_upgrade.py",),
 }
 """The tests of each group. The most specific entry decides."""
