@@ -201,7 +201,7 @@ class _DiskJob:
 
 def _sync_data(descriptor: int) -> None:
     """Fsync the data of the file `descriptor`. Raises: OSError."""
-    os.fdatasync(descriptor)
+    sync_file(descriptor, data_only=True)
 
 
 def _ignore_latency(_event: str, _ms: int) -> None:
