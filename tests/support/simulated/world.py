@@ -23,6 +23,7 @@ from typing import Any
 
 import pytest
 
+from hashslot.node.aof.writer import IncrementFile
 from hashslot.node.assembly.node import Node
 from hashslot.node.net import server
 from hashslot.node.persistence.payload import dump
@@ -64,6 +65,18 @@ def _keep_writer_threads_in_step(patch: Callable[..., None]) -> None:
     patch(SnapshotFile, "commit_in_background", commit_and_wait)
 
 
+def _record_aof_files(patch: Callable[..., None]) -> list[IncrementFile]:
+    """Return a list that gets each AOF file that a node opens. No process ends, which would close the last ones."""
+    files, open_file = [], IncrementFile.__init__
+
+    def open_and_record(file: IncrementFile, *args: Any, **options: Any) -> None:
+        open_file(file, *args, **options)
+        files.append(file)
+
+    patch(IncrementFile, "__init__", open_and_record)
+    return files
+
+
 class _Installation(logging.Handler):
     """The changes that the worlds of one test make to this process. `tests/conftest.py` undoes them after each test."""
 
@@ -76,6 +89,7 @@ class _Installation(logging.Handler):
             install_simulation(world.scheduler, self._patch.setattr)
             share_heap(self._patch.setattr)
             _keep_writer_threads_in_step(self._patch.setattr)
+            self._aof_files = _record_aof_files(self._patch.setattr)
             self._patch.setattr(server, "NATIVE", world.is_native)
             logging.getLogger("hashslot").addHandler(self)
         elif self.world is not world:
@@ -91,6 +105,9 @@ class _Installation(logging.Handler):
             for member in self.world.members.values():
                 for task in asyncio.all_tasks(member.loop):
                     task.get_coro().close()  # One that has not started would cause a warning.
+            for file in self._aof_files:
+                file.active_jobs = 0
+                file.close()
             self.world = None
             self._patch.undo()
             logging.getLogger("hashslot").removeHandler(self)
