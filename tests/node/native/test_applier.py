@@ -34,6 +34,9 @@ def test_large_transaction_takes_effect_at_its_last_byte(chunk_bytes, extra):
         primary.fake_loop.run_pending()
     reader.protocol.data_received(b"LLEN q\r\n")
     primary.fake_loop.run_pending()
+    if extra == b"INCR q":  # The replica's data may now differ from the primary's.
+        assert reader.take().startswith(b"-MASTERDOWN") and node.replication.replica_side.client is None
+        return
     assert reader.take() == b":23000\r\n" and node.replication.backlog.read_from(start + 1) == stream
     assert node.commands.find(b"rpush").native_calls - earlier_calls == (0 if extra == b"SELECT 0" else 1002)
 
