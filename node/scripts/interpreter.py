@@ -21,6 +21,7 @@ from hashslot.node.native.choice import prefer_native
 from hashslot.node.protocol.registry import Args
 from hashslot.node.scripts import limits
 from hashslot.node.scripts.rewriting import prepare_source
+from hashslot.node.text.numbers import format_double
 
 if TYPE_CHECKING:
     from hashslot.node.native.core import NativeLua
@@ -101,7 +102,8 @@ class Interpreter:
         open_native = self._find_native_libraries() if _NativeLua else None
         names = ("checks",) if open_native else ("checks", *_LIBRARY_MODULES)
         modules = self._make_table({name: self._compile_module(name) for name in names})
-        values = self._make_table({**host, **_CONSTANTS, "prepare_source": prepare_source})
+        functions = {"prepare_source": prepare_source, "format_double": lambda number: format_double(float(number))}
+        values = self._make_table({**host, **_CONSTANTS, **functions})
         self._exports = exports = self._compile_module("sandbox")(values, modules, open_native)
         self._run, self._run_with_tables = exports[b"run"], exports[b"run_with_tables"]
         self.native = _NativeLua(lua, exports[b"native_address"], runner) if _NativeLua and open_native else None

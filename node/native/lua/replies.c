@@ -1,5 +1,6 @@
 /* Converts between RESP and Lua: a command's reply becomes a Lua value, and a script's result becomes a reply. */
 #include "lua/sandbox.h"
+#include "algorithms/doubles.h"
 
 enum { REPLY_DEPTH_MAX = 4000, HEADER_MAX = 24, SHORT_LIST_MAX = 6 };
 
@@ -115,12 +116,9 @@ static void write_line(lua_State *L, Sandbox *sandbox, char kind, const char *te
 }
 
 static void write_double(lua_State *L, Sandbox *sandbox, double number) {
-    char text[NUMBER_TEXT_MAX] = "nan";
-    for (int digits = 15; digits <= 17 && number == number; digits++) {
-        snprintf(text, sizeof text, "%.*g", digits, number);
-        if (strtod(text, NULL) == number) break;
-    }
-    write_line(L, sandbox, sandbox->running.client_resp == 3 ? ',' : '$', text, strlen(text));
+    char text[DOUBLE_TEXT_MAX] = "nan";
+    size_t size = number == number ? (size_t)format_double(text, number) : strlen(text);
+    write_line(L, sandbox, sandbox->running.client_resp == 3 ? ',' : '$', text, size);
 }
 
 /* Write the verbatim string that the table on top of the stack describes. Return false if it lacks a field. */

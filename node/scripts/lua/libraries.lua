@@ -16,7 +16,7 @@ local error, select, tonumber, tostring, type, unpack, xpcall = error, select, t
 local byte, sub = string.byte, string.sub
 
 local limits = modules.limits(host, checks)
-local read_reply, encode_reply = modules.replies(checks, limits)
+local read_reply, encode_reply = modules.replies(host, checks, limits)
 local binary = modules.binary()
 
 local library = {

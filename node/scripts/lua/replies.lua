@@ -1,6 +1,6 @@
 -- Converts between RESP and Lua: a command's reply becomes a Lua value, and a script's result becomes a reply.
 
-local checks, limits = ...
+local host, checks, limits = ...
 
 local byte, concat, find, gsub, sub, tonumber = string.byte, table.concat, string.find, string.gsub, string.sub, tonumber
 local type, rawget, next = type, rawget, next
@@ -81,13 +81,8 @@ local function format_integer(number)
 end
 
 local function format_double(number)
-  if number ~= number then return 'nan' end
-  if number == 1 / 0 then return 'inf' end
-  if number == -1 / 0 then return '-inf' end
-  for digits = 15, 17 do
-    local text = format('%.' .. digits .. 'g', number)
-    if tonumber(text) == number then return text end
-  end
+  if number == 0 then return format('%g', number) end -- Python would get an integer, which has no sign
+  return host.format_double(number)
 end
 
 local function to_single_line(text)

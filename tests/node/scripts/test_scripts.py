@@ -240,3 +240,20 @@ def test_loading_a_library_leaves_the_others_alone() -> None:
     assert add.call_count == 4
     assert redis.error("FUNCTION", "LOAD", "REPLACE", source.format("a", "B")) == "ERR Function B already exists"
     assert set(redis.node.libraries.functions) == {b"new", b"b"} and redis.run("FCALL", "new", 0) == 1
+
+
+@pytest.mark.parametrize(
+    ("source", "text"),
+    [
+        ("1e15", "1000000000000000"),
+        ("-2^63", "-9223372036854776000"),
+        ("1e-7", "1e-7"),
+        ("0.1", "0.1"),
+        ("tonumber('-0')", "-0"),
+        ("-1/0", "-inf"),
+        ("0/0", "nan"),
+    ],
+)
+def test_returned_double_is_spelled_as_in_any_reply(libraries: str, source: str, text: str) -> None:
+    redis = start_lua(Harness(), libraries)
+    assert redis.wire("EVAL", f"return {{double = {source}}}", 0) == f"${len(text)}\r\n{text}\r\n".encode()

@@ -397,4 +397,6 @@ def generate_lua_value(rng: random.Random, depth: int = 0) -> str:
 def test_random_lua_values_convert_to_the_same_replies(oracle: Oracle) -> None:
     rng = random.Random(f"scripts {SEED}")
     for _ in range(EXAMPLES * 5):
-        check_script_reply(oracle, "EVAL", f"{rng.choice(['', 'redis.setresp(3) '])}return {generate_lua_value(rng)}", 0)
+        script = f"{rng.choice(['', 'redis.setresp(3) '])}return {generate_lua_value(rng)}"
+        if oracle.kind == "valkey" or f"double={-(2**63)}" not in script:  # 7.0 writes a double with 17 digits.
+            check_script_reply(oracle, "EVAL", script, 0)
