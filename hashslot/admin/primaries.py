@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager
 from typing import Any
 
@@ -70,6 +70,20 @@ class Primaries:
             self._adopt_observed()
         if problem := find_unsettled_slots(self.cluster.observed):
             raise AdminError(f"{problem}. See `hashslot cluster check {self.cluster.seed}`, and then run this command again")
+
+    def require_other_than(self, source_ids: Iterable[str]) -> None:
+        """Raise AdminError if one of `source_ids` is the run ID of one of these servers, or the start of its node ID.
+
+        Data that is written back to the servers that it has just come from would undo their clients' latest writes.
+        """
+        run_ids = [parse_info_fields(owner.execute("INFO", "server")).get("run_id", "") for owner in self.list_owners()]
+        node_ids = list(self.cluster.observed.members) if self.cluster else []
+        prefixes = tuple(filter(None, source_ids))
+        if any(own_id.startswith(prefixes) for own_id in run_ids + node_ids):
+            raise AdminError(
+                "the source and the target are the same. Give the target first, and then the source. To undo a mistake, "
+                "give the cluster's directory and --until"
+            )
 
     def wait_for_change(self, obstacle: str, since_s: float) -> None:
         """Sleep briefly and query the cluster again, before a retry.

@@ -17,6 +17,7 @@ from hashslot.admin.backup.replay import find_lengths, replay_aof
 from hashslot.admin.backup.shard_file import ShardFile
 from hashslot.admin.backup.source import RestoreSource, open_rdb_files
 from hashslot.admin.connection import AdminError
+from hashslot.admin.primaries import Primaries
 from hashslot.cluster import slotmap
 from hashslot.cluster.slots import slots_to_ranges
 from hashslot.formats.aof_files import list_aof_files
@@ -28,18 +29,22 @@ _RECORD_DELAY_S = 3
 """How long a running node may take to record that a second has begun."""
 
 
-def open_files(paths: Sequence[Path], until_s: int | None, scratch: Path) -> RestoreSource:
+def open_files(paths: Sequence[Path], until_s: int | None, scratch: Path, target: Primaries | None = None) -> RestoreSource:
     """Check the backup or the RDB files at `paths`, or replay the AOFs there up to the second `until_s`.
 
     `scratch` is a directory for temporary files.
 
-    Raises: AdminError if a file is missing, unreadable or damaged, or the files do not have that second.
+    Raises: AdminError if a file is missing, unreadable or damaged, or the files lack that second, or are `target` itself.
     """
     try:
         is_backup = len(paths) == 1 and (paths[0] / MANIFEST_NAME).exists()
         found = {path: _find_aofs(path) for path in paths}
         if not is_backup and all(found.values()):
-            return _replay_shards(_list_shards(found, until_s), until_s, scratch)
+            shards, recent_ms = _list_shards(found, until_s), (time.time() - _RECORD_DELAY_S) * 1000
+            if target is not None and until_s is None:  # Only a running primary's record is recent.
+                records = [shard.stretch.record for shard in shards if shard.stretch]
+                target.require_other_than(record.node for record in records if (record.end_ms or 0) > recent_ms)
+            return _replay_shards(shards, until_s, scratch)
         if until_s is not None:
             raise AdminError(
                 "--until needs the directory of a cluster that keeps its data, or those of its nodes, but "

@@ -164,6 +164,7 @@ def restore(
     from hashslot.admin.backup.restore import BackupRestorer
     from hashslot.admin.backup.server_copy import CopyOptions, ServerCopy, ServerSide
     from hashslot.admin.primaries import connect_to_primaries
+    from hashslot.admin.restoring.copies import read_run_ids
 
     selection, server = _build_selection(patterns, tags, prefixes, databases), _find_source_server(paths, connect_options)
     if follow and (server is None or existing != "refuse"):
@@ -186,9 +187,10 @@ def restore(
         with connect_to_primaries(entry, connect_options) as primaries:
             with _explain_failure(lambda: _UNCHANGED):
                 if server is None:
-                    source = open_files(list(map(Path, paths)), until, scratch)
+                    source = open_files(list(map(Path, paths)), until, scratch, primaries)
                 else:
                     with (side := ServerSide(*server, allows_eviction=allow_incomplete)).connect() as servers:
+                        primaries.require_other_than(read_run_ids(servers).values())
                         source = side.take_snapshot(servers, scratch)
                 source.selection = selection
                 source.fingerprint += selection.description

@@ -103,7 +103,7 @@ class BackupRestorer:
         source, survey = self._source, self._survey
         contents = {"function libraries": len(definitions.libraries), "search indexes": len(definitions.search.indexes)}
         display.print_line(
-            f"Source: {source.key_count:,} keys"
+            f"Source: {sum(file.key_counts.total() for file in source.files):,} keys"
             + (f" as of {source.time}" if source.time else "")
             + (f", of which {survey.expired:,} have expired" if survey.expired else "")
             + "".join(f"; {kind}: {count:,}" for kind, count in contents.items() if count)
@@ -176,11 +176,12 @@ class BackupRestorer:
         found[0] -= self._primaries.execute_for_key(MARKER_KEY, "EXISTS", MARKER_KEY)
         now_ms = self._inspector.latest_now_ms
         expected = tally.restored_keys.count_at(now_ms)
-        accepts_duplicates = not self._source.has_unique_keys and self._existing != "refuse"
+        may_have_duplicates = not self._source.is_whole and len(self._source.files) > 1
+        accepts_duplicates = may_have_duplicates and self._existing != "refuse"
         if not accepts_duplicates:
             expected += tally.existing_keys.count_at(now_ms)
         advice = "Run this command again"
-        if not self._source.has_unique_keys and not accepts_duplicates:
+        if may_have_duplicates and not accepts_duplicates:
             advice += f". If the count stays too low, some keys are in several files. {_DUPLICATES_ADVICE}"
         for database, count in expected.items():
             if found[database] < count:

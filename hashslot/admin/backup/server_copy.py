@@ -223,8 +223,7 @@ class _Attempt:
     def _write_first_copy(self) -> bool:
         """Check and restore a snapshot. Return False if the user wants no change."""
         copy, options = self._copy, self._options
-        if set(filter(None, read_run_ids(self._source).values())) & set(read_run_ids(self._target).values()):
-            raise AdminError("the source and the target are the same. Give the target first, and then the source")
+        self._target.require_other_than(read_run_ids(self._source).values())
         self._require_source_room()
         snapshot = self._take_source_snapshot(self._changes)
         self._origin, marker = read_origin(self._source, options.selection.description), read_marker(self._target)

@@ -40,16 +40,6 @@ class RestoreSource:
         self.omissions: list[str] = []
         self.size = sum(file.path.stat().st_size for file in files)
 
-    @property
-    def has_unique_keys(self) -> bool:
-        """Whether each key is certain to be read only once."""
-        return self.is_whole or len(self.files) == 1
-
-    @property
-    def key_count(self) -> int:
-        """The number of keys in the files, once they have been read."""
-        return sum(file.key_counts.total() for file in self.files)
-
     def read_batches(self, advance: Advance) -> Iterator[KeyBatch]:
         """Yield the selected keys of `read_all`, with their new names."""
         return self.selection.apply(self.read_all(advance))

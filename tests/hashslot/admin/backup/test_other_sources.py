@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import shutil
 import time
 
 import pytest
 
+from hashslot.admin.backup import aof_source
 from hashslot.health.restore_marker import MARKER_KEY
 from hashslot.node.persistence import raw_values
 from tests.hashslot.admin.backup.datasets import connect, read_all
@@ -157,3 +159,19 @@ def test_command_that_fails_in_the_replay_is_reported(single, tmp_path, line):
     requests = ("SET b 1", "TS.ADD series 1 1", line)
     (path := tmp_path / "appendonly.aof").write_bytes(b"".join(encode(*each.split()) for each in requests))
     assert f"the command '{line.split()[0]}' has failed" in run("restore", single().address, path, "--yes", status=1).output
+
+
+def test_present_data_of_the_target_is_refused_as_its_source_but_an_earlier_copy_is_not(cluster, tmp_path, monkeypatch):
+    nodes = cluster(shards=1, appendonly="yes", appendfsync="always")
+    server, directory = nodes.servers[0], nodes.directory_of(0)
+    server.client.set("a", 1)
+    pass_second()
+    shutil.copytree(directory / "appendonlydir", tmp_path / "copy")
+    server.client.set("a", 2)
+    for source in (directory, server.address):
+        output = run("restore", server.address, source, "--db", "0=x:", "--existing", "replace", "--yes", status=1).output
+        assert "are the same" in output and "--until" in output
+    assert read_all(server) == {b"a": (-1, b"2")}
+    monkeypatch.setattr(aof_source, "_RECORD_DELAY_S", 0)
+    run("restore", server.address, tmp_path / "copy", "--existing", "replace", "--yes")
+    assert read_all(server) == {b"a": (-1, b"1")}
