@@ -13,8 +13,9 @@ from typing import cast
 from hashslot.admin import display
 from hashslot.admin.backup.copy_origin import CopyRefused
 from hashslot.admin.backup.selection import NameSurvey, iter_names
-from hashslot.admin.backup.source import AOF_ADVICE, RestoreSource
+from hashslot.admin.backup.source import AOF_ADVICE, RestoreSource, read_manifest
 from hashslot.admin.byte_progress import ignore_progress
+from hashslot.admin.connection import AdminError
 from hashslot.admin.restoring.payloads import UnsupportedKeyError, decode_value, list_rebuild_requests, read_module_name
 from hashslot.admin.restoring.tally import KeyExamples, quote_key
 from hashslot.cluster.slots import key_slot
@@ -34,6 +35,11 @@ def list_gaps(source: RestoreSource, search: Definitions, *, is_for_cluster: boo
     for file in source.files:
         if not source.is_whole and file.is_aof_base:
             gaps.append(f"{file.path} is the base file of an AOF, and lacks any later writes. {AOF_ADVICE}")
+    paths = [file.path for file in source.files]
+    with suppress(AdminError, OSError):  # Most files have no manifest beside them.
+        shards = {paths[0].with_name(shard.file) for shard in read_manifest(paths[0].parent).shards}
+        if paths[0] in shards and (omitted := shards.difference(paths)):
+            gaps.append(f"{min(omitted)} is part of the same backup, and is left out. Give the backup's directory")
     is_split = is_for_cluster and not (source.manifest and source.manifest.cluster)
     has_module_values = any(file.has_module_values for file in source.files)
     if has_module_values and (source.selection.renames or is_split) and (keys := _find_broken_rules(source, is_split)).count:

@@ -65,7 +65,7 @@ class RestoreSource:
 
 def open_rdb_files(paths: Sequence[Path]) -> RestoreSource:
     """Check one backup directory, or any number of RDB files. Raises: AdminError; OSError."""
-    manifest = _read_manifest(paths[0]) if len(paths) == 1 and paths[0].is_dir() else None
+    manifest = read_manifest(paths[0]) if len(paths) == 1 and paths[0].is_dir() else None
     if manifest is None:
         files = [ShardFile(path, ALL_SLOTS) for path in paths]
     else:
@@ -102,7 +102,7 @@ def _compare_checksums(manifest: BackupManifest, files: Sequence[ShardFile], dig
         raise AdminError(f"{file.path} {fault}: it is damaged, or from another backup. Use another copy")
 
 
-def _read_manifest(directory: Path) -> BackupManifest:
+def read_manifest(directory: Path) -> BackupManifest:
     """Return the manifest in `directory`. Raises: AdminError if it is missing or invalid; OSError."""
     path = directory / MANIFEST_NAME
     if not path.exists():

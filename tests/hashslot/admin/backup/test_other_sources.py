@@ -175,3 +175,13 @@ def test_present_data_of_the_target_is_refused_as_its_source_but_an_earlier_copy
     monkeypatch.setattr(aof_source, "_RECORD_DELAY_S", 0)
     run("restore", server.address, tmp_path / "copy", "--existing", "replace", "--yes")
     assert read_all(server) == {b"a": (-1, b"1")}
+
+
+def test_some_files_of_a_backup_are_restored_only_with_allow_incomplete(cluster, single, tmp_path):
+    source, target, backup = cluster(shards=2).servers[0], single(), tmp_path / "backup"
+    connect(source).set("a", 1)
+    run("backup", source.address, backup)
+    first, second = sorted(backup.glob("*.rdb"))
+    assert f"{second} is part of the same backup" in run("restore", target.address, first, "--yes", status=1).output
+    assert "not left out" in run("restore", target.address, first, "--yes", "--allow-incomplete").output
+    assert "The restore is complete" in run("restore", target.address, first, second, "--yes").output
