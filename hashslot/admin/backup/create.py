@@ -65,7 +65,6 @@ class _ShardJob:
                 f"Warning: {self.owner.host} has {file.foreign_keys:,} keys that a restore will leave out, because they are "
                 "outside its slots or belong to an unfinished restore."
             )
-        time_s = int(file.get_aux_field(b"ctime") or 0)
         return ShardBackup(
             file=self.path.name,
             size=self.download.size,
@@ -74,7 +73,7 @@ class _ShardJob:
             keys=dict(sorted(file.key_counts.items())),
             address=str(self.owner.host),
             server=position.server,
-            snapshot_time=format_time(time_s),
+            snapshot_time=format_time(int(file.get_aux_field(b"ctime") or 0)),
             replication_id=position.replication_id,
             replication_offset=position.offset,
         )

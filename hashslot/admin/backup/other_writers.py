@@ -24,7 +24,7 @@ from hashslot.node.protocol.registry import Flag
 _CALLS = re.compile(r"cmdstat_(\S+):calls=(\d+)\S*failed_calls=(\d+)")
 _UNCOUNTED = ("_", "ft._", "migrate", "restore-")
 """The nodes of a cluster send these to each other."""
-_UNKNOWN_ON_REPLICAS = dict.fromkeys(("restore", "del", "unlink", "hdel", "flushall", "function"), -1)
+_UNKNOWN_ON_REPLICAS = dict.fromkeys(("restore", "del", "unlink", "hdel", "hpexpireat", "flushall", "function"), -1)
 """A replica also runs these for the copy's own writes, and for expiry."""
 
 

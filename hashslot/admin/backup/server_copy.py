@@ -253,6 +253,7 @@ class _Attempt:
         self._save_marker()
         self._copy_definitions(snapshot)
         restorer.write_keys()
+        self._save_marker()  # Large values have taken other commands than RESTORE, and the process may be killed.
         _remove_files(snapshot)
         return True
 

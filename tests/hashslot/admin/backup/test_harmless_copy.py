@@ -116,6 +116,24 @@ def test_own_writes_and_reads_of_others_do_not_keep_a_copy_from_being_repeated(s
     assert read_all(target) == read_all(source) and not target.client.function_list()
 
 
+def test_own_large_value_does_not_keep_a_killed_copy_from_being_repeated(single, monkeypatch):
+    monkeypatch.setattr(raw_values, "PIECE_BYTES", 1000)
+    monkeypatch.setattr(server_copy._Attempt, "close", lambda _: None)  # As after SIGKILL or a hangup.
+    source, target = single("redis8"), single()
+    source.client.sadd("large", *range(200_000))
+    interrupt_copy(monkeypatch, source, target)
+    assert COMPLETE in run("restore", target.address, source.address, "--yes").output
+
+
+def test_own_field_ttls_do_not_keep_a_copy_from_being_repeated_after_a_failover(single, cluster, monkeypatch):
+    source, nodes = single(), cluster(shards=1, replicas=1)
+    source.client.hset("session", "token", 1)
+    source.execute("HEXPIRE", "session", 600, "FIELDS", 1, "token")
+    interrupt_copy(monkeypatch, source, nodes.servers[0])
+    run("failover", nodes.servers[0].address, nodes.ids[1], "--yes")
+    assert COMPLETE in run("restore", nodes.servers[1].address, source.address, "--yes").output
+
+
 def test_target_with_other_definitions_is_not_empty(single):
     source, target = single(), single()
     for server in (source, target):
