@@ -166,11 +166,9 @@ def restore(
     from hashslot.admin.primaries import connect_to_primaries
     from hashslot.admin.restoring.copies import read_run_ids
 
-    selection, server = _build_selection(patterns, tags, prefixes, databases), _find_source_server(paths, connect_options)
+    selection, server = _build_selection(patterns, tags, prefixes, databases), _find_source(paths, until, connect_options)
     if follow and (server is None or existing != "refuse"):
         raise click.UsageError("--follow needs the URL of a running server, and an empty target without --existing.")
-    if until is not None and server is not None:
-        raise click.UsageError("--until reads a cluster's files. Give its directory, and not its address.")
     with tempfile.TemporaryDirectory(prefix="hashslot-restore-") as directory:
         scratch, confirm = Path(directory), partial(confirm_plan, yes, dry_run, "Restore this data?")
         if server is not None and existing == "refuse":
@@ -217,7 +215,7 @@ def _build_selection(
         raise click.UsageError(str(error)) from None
 
 
-def _find_source_server(paths: Sequence[str], target_options: ConnectOptions) -> tuple[HostPort, ConnectOptions] | None:
+def _find_source(paths: Sequence[str], until: int | None, target: ConnectOptions) -> tuple[HostPort, ConnectOptions] | None:
     """Return the server that `paths` name, with its own login and TLS, or None for files. Raises: click.UsageError."""
     from hashslot.admin.connection import apply_url_options
     from hashslot.client.options import ConnectOptions
@@ -228,6 +226,8 @@ def _find_source_server(paths: Sequence[str], target_options: ConnectOptions) ->
         if missing := [path for path in paths if not os.path.exists(path)]:
             raise click.UsageError(f"Path {missing[0]!r} does not exist. For a running server, give its URL or HOST:PORT.")
         return None
+    if until is not None:
+        raise click.UsageError("--until reads a cluster's files. Give its directory, and not its address.")
     if len(paths) > 1:
         raise click.UsageError("Give one server as the source. Any one node stands for its whole cluster.")
     try:
@@ -237,7 +237,7 @@ def _find_source_server(paths: Sequence[str], target_options: ConnectOptions) ->
     if address.database:
         raise click.UsageError(f"Leave the database out of the source's URL, and pass --only-db {address.database}.")
     warn_about_unused_parts(address)
-    options = ConnectOptions(password=os.environ.get(SOURCE_AUTH_VARIABLE, ""), timeout_s=target_options.timeout_s)
+    options = ConnectOptions(password=os.environ.get(SOURCE_AUTH_VARIABLE, ""), timeout_s=target.timeout_s)
     return HostPort(address.host, address.port), apply_url_options(address, replace(options, own_advice=_SOURCE_HINT))
 
 
