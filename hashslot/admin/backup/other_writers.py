@@ -56,8 +56,8 @@ class OtherWriters:
             expected = self._add_own_writes(server)
             if others := [name for name, count in counts.items() if 0 <= expected.get(name, 0) < count]:
                 raise CopyRefused(
-                    f"another client has sent {', '.join(others).upper()} to {server.host}, and the copy would destroy "
-                    f"such writes. To keep the target as it is, delete the key {MARKER_KEY.decode()}. {GIVE_UP_ADVICE}"
+                    f"another client has sent {', '.join(others).upper()} to {server.host}, or slots have moved there. "
+                    f"To keep such writes and the target as it is, delete the key {MARKER_KEY.decode()}. {GIVE_UP_ADVICE}"
                 )
             self._expected[run_id] = counts  # A redirected request was sent, but does not count.
 

@@ -31,7 +31,7 @@ from hashslot.node.persistence.payload import wrap_encoded_value
 
 ExistingKeys = Literal["refuse", "keep", "replace"]
 
-_EXISTING_ADVICE = "Pass --existing keep or --existing replace to restore beside that data"
+_EXISTING_ADVICE = "Pass --existing keep or --existing replace to restore beside that data, without --follow"
 _DUPLICATES_ADVICE = "Pass --existing keep to accept their first values, or --existing replace to take the last"
 
 
