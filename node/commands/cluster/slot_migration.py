@@ -459,12 +459,15 @@ def _follow_import(ctx: Context, cluster: ClusterMachine, args: Args) -> None:
     The source is not checked. A replica may not know it yet, or be that node: an emptied source replicates its target.
     """
     fields, source, first_range = _parse_establish_head(args)
-    # A replica's slot map may be older than the command. When an AOF is loaded, the command is the older of the two.
-    is_loading = bool(ctx.node.flags.mask & SlowPathFlags.LOADING)
-    ranges, _, end = _parse_slot_ranges(cluster, args, first_range, checks_owner=is_loading)
+    ranges, _, end = _parse_slot_ranges(cluster, args, first_range, checks_owner=False)
     fields |= _parse_named_fields(args[end:], _ESTABLISH_FIELDS)
     if b"name" not in fields:
         raise CommandError(SYNTAX)
+    # A replica's slot map may be older than the command. When an AOF is loaded, the command is the older of the two.
+    if ctx.node.flags.mask & SlowPathFlags.LOADING:
+        owners = {cluster.slotmap.owner_of(slot) for slot in _expand_ranges(ranges)}
+        if len(owners) > 1 or None in owners:
+            return  # The import is over, and some of its slots have moved on.
     ctx.node.migrations.start_import(ctx.client, fields[b"name"].decode(), source, ranges)
 
 

@@ -9,6 +9,7 @@ import pytest
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.startup.nodes_conf import format_nodes_conf, parse_nodes_conf
 from hashslot.gossip.messages import NodeFlag
+from hashslot.node.state.client import SlowPathFlags
 from tests.support.fakes.machines import ME, NOW, SETTINGS, B, C, D, make_saved_state, primary, replica
 from tests.support.harness import Harness
 
@@ -42,6 +43,18 @@ def test_replica_with_an_outdated_slot_map_mirrors_the_import(redis, outdated_ow
     assert [each.job for each in cluster.saved_state().imports] == [NAME]
     redis.run("CLUSTER", "SYNCSLOTS", "FINISH", "STATE", "success", "NAME", NAME)
     assert not redis.node.databases[0].hidden and not cluster.saved_state().imports
+
+
+@pytest.mark.parametrize("later_owner", [C, None], ids=["another shard", "no owner"])
+def test_aof_loads_after_some_slots_of_its_import_have_moved_on(redis, later_owner):
+    cluster = redis.node.cluster
+    first = cluster.slotmap.ranges_of(ME)[0][0]
+    cluster.slotmap.assign(1 << first + 1, later_owner)
+    redis.client.mark_as_primary()
+    redis.node.flags.set(SlowPathFlags.LOADING, True)
+    redis.run("CLUSTER", "SYNCSLOTS", "ESTABLISH", "SOURCE", B, "NAME", NAME, "SLOTSRANGE", first, first + 1)
+    redis.run("CLUSTER", "SYNCSLOTS", "FINISH", "STATE", "success", "NAME", NAME)
+    assert redis.client.replay_error is None and not redis.node.databases[0].hidden
 
 
 def test_replica_hides_the_keys_of_its_primarys_import_again_after_a_restart():
