@@ -422,8 +422,6 @@ class AofLoader:
             return
         if args[0].lower() == b"cluster" and len(args) > 1 and args[1].lower() == b"setslot":
             return  # nodes.conf has the slots' current state. An old SETSLOT would take back a slot that has moved on.
-        if args[0].lower() == b"cluster" and len(args) > 1 and args[1].lower() == b"syncslots" and not core.clustered:
-            return  # A standalone server reads a cluster node's AOF. The keys of an import have commands of their own.
         try:
             replay_command(self._replication.hooks, client, args)
             if client.replay_error is not None and args[0].lower() == b"select":

@@ -1,11 +1,11 @@
 """Run the commands of a primary or of an AOF, and notice each one that fails. No I/O.
 
-Only writes that have succeeded are propagated, so a failure means that this node's data differs from the sender's. The
-exception is the call of a script, which Redis before 7.0 propagates even if the script has ended with an error.
+Only writes that have succeeded are propagated, so a failure means that this node's data differs from the sender's.
+`_is_harmless` has the exceptions.
 """
 
 from hashslot.node.base.logs import log
-from hashslot.node.protocol.errors import CommandError, MissingDatabaseError
+from hashslot.node.protocol.errors import NOT_CLUSTERED, CommandError, MissingDatabaseError
 from hashslot.node.protocol.registry import Args
 from hashslot.node.replication.hooks import ReplicationHooks
 from hashslot.node.replication.recorder import is_script_call
@@ -31,10 +31,18 @@ def replay_command(hooks: ReplicationHooks, client: Client, args: Args) -> None:
 def record_failure(client: Client, args: Args, error: Exception) -> None:
     """Record that the replayed command `args` has raised `error`, unless an earlier failure has yet to be handled."""
     if isinstance(error, CommandError):
-        if is_script_call(args) and error.code != "NOSCRIPT":
+        if _is_harmless(args, error):
             return
         reason = error.text
     else:
         reason = "out of memory" if isinstance(error, MemoryError) else "internal error"
     name = args[0][:64].decode("utf-8", "backslashreplace")
     client.replay_error = client.replay_error or f"the command {name!r} has failed: {reason}"
+
+
+def _is_harmless(args: Args, error: CommandError) -> bool:
+    """Return whether this node has the sender's data although the replayed command `args` has raised `error`."""
+    if is_script_call(args):  # Redis before 7.0 propagates a script that has ended with an error.
+        return error.code != "NOSCRIPT"
+    # A standalone server may follow a cluster node, or load its AOF. The keys of a moving slot have commands of their own.
+    return error.text == NOT_CLUSTERED and args[0].lower() == b"cluster" and args[1].lower() in (b"setslot", b"syncslots")

@@ -110,8 +110,9 @@ def _decode_payload(ctx: Context, payload: bytes) -> Value:
     """
     config = ctx.config
     relaxed, verify = config.rdb_version_check == "relaxed", not ctx.debug.skip_checksum_validation
+    max_length = LLONG_MAX if ctx.client.is_primary else config.proto_max_bulk_len
     try:
-        return restore_value(payload, config.proto_max_bulk_len, relaxed, verify=verify, limits=config)
+        return restore_value(payload, max_length, relaxed, verify=verify, limits=config)
     except PayloadError as error:
         raise CommandError(f"ERR {error}") from None
 

@@ -99,6 +99,8 @@ def change_catalog(ctx: Context, args: Args) -> Reply:
     _check_change_access(node, ctx.client, args)
     if deletes_documents(args) and node.search.indexer is not None:  # A primary's stream cannot wait.
         delete_keys(node.shard, node.search.indexer.list_keys_now(args[1]))
+    if ctx.client.is_primary and args[0].upper() == b"FT.DROPINDEX":  # It also stands for a drop of a missing index.
+        args = [b"FT._DROPINDEXIFX", *args[1:]]
     _change_locally(node, args)
     ctx.dirty += 1
     return OK

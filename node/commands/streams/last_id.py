@@ -34,6 +34,7 @@ def xsetid(ctx: Context, args: Args) -> Reply:
     last_id = parse_stream_id(args[2])
     added: int | None = None
     max_deleted = 0
+    is_replay = ctx.client.is_primary  # Redis 7.0 lets the last ID fall below that of a deleted entry.
     options = OptionReader(args, 3)
     for option in options:
         if option == b"ENTRIESADDED":
@@ -42,14 +43,14 @@ def xsetid(ctx: Context, args: Args) -> Reply:
                 raise CommandError("ERR entries_added must be positive")
         elif option == b"MAXDELETEDID":
             max_deleted = parse_stream_id(options.next_value())
-            if last_id < max_deleted:
+            if last_id < max_deleted and not is_replay:
                 raise CommandError("ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id")
         else:
             raise CommandError(SYNTAX)
     stream = ctx.write_as(args[1], Stream)
     if stream is None:
         raise CommandError(NO_SUCH_KEY)
-    if last_id < stream.max_deleted_id:
+    if last_id < stream.max_deleted_id and not is_replay:
         raise CommandError("ERR The ID specified in XSETID is smaller than current max_deleted_entry_id")
     if stream.length and last_id < stream.last_valid_id():
         raise CommandError("ERR The ID specified in XSETID is smaller than the target stream top item")
