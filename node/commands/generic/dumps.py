@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from hashslot.node.binary.errors import PayloadError
+from hashslot.node.binary.primitives import MAX_STRING
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.common import build_save_options, get_expiry_delete_command, store_value
 from hashslot.node.engine.emulation import get_client_version
@@ -110,7 +111,7 @@ def _decode_payload(ctx: Context, payload: bytes) -> Value:
     """
     config = ctx.config
     relaxed, verify = config.rdb_version_check == "relaxed", not ctx.debug.skip_checksum_validation
-    max_length = LLONG_MAX if ctx.client.is_primary else config.proto_max_bulk_len
+    max_length = MAX_STRING if ctx.client.is_primary else config.proto_max_bulk_len
     try:
         return restore_value(payload, max_length, relaxed, verify=verify, limits=config)
     except PayloadError as error:
