@@ -40,7 +40,7 @@ class ContextFields:
 class ClientFields:
     """The shared attributes of `Client`."""
 
-    __slots__ = ("has_removed_data", "last_seen_ms", "replay_error", "sent", "write_offset")
+    __slots__ = ("has_deleted_data", "has_removed_data", "last_seen_ms", "replay_error", "sent", "write_offset")
 
 
 @_prefer_structure

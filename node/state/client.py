@@ -202,6 +202,7 @@ class Client(ClientFields):
     its request. `is_controller` says whether it has logged in with the launcher's secret (`node/access/launcher_login.py`).
     `migration_flag` marks the connection of an atomic migration in CLIENT LIST: "E" on the source, and "i" on the target.
     `has_removed_data` says that a reply on its way to the held replies carries the only copy of removed data.
+    `has_deleted_data` says that any string among those replies may be such a copy, as after GET and DEL in a script.
     `replay_error`, if `is_primary`, is the first of its commands that has failed here, and why (`replication/replay.py`).
     `spent_ns` is the execution time that its blocked request has used so far, and `write_offset` is the replication
     offset after its last write, which WAIT waits for.
@@ -317,7 +318,7 @@ class Client(ClientFields):
         """Requests run, bytes received and bytes sent in Python. `get_native_totals` has the rest."""
         self.blocked_key_count = self.query_bytes = self.arg_bytes = self.output_bytes = 0
         self.output_limit_since_ms = 0
-        self.has_removed_data = False
+        self.has_removed_data = self.has_deleted_data = False
         self.replay_error: str | None = None
         self.send: Callable[[bytes], None] = _discard_output
         """Send encoded bytes outside the normal reply sequence (push messages, the replication stream)."""
@@ -355,11 +356,15 @@ class Client(ClientFields):
         """Whether the client is on this machine: it uses a Unix socket or a loopback address."""
         return self.unix or self.ip == "::1" or self.ip.startswith("127.") or self.ip.startswith("::ffff:127.")
 
-    def take_removal_mark(self) -> bool:
-        """Return `has_removed_data` for the output so far, and reset it unless a suspended script still owes its reply."""
-        has_removed_data = self.has_removed_data
-        self.has_removed_data = has_removed_data and self.blocked_on is not None
-        return has_removed_data
+    def take_removal_mark(self, output: Sequence[bytes]) -> bool:
+        """Return whether `output` may carry the only copy of removed data.
+
+        Resets `has_removed_data` and `has_deleted_data`, unless a suspended script still owes its reply.
+        """
+        is_marked = self.has_removed_data or (self.has_deleted_data and any(b"$" in data for data in output))
+        if self.blocked_on is None:
+            self.has_removed_data = self.has_deleted_data = False
+        return is_marked
 
     def set_protocol(self, version: int) -> None:
         """Switch the client to RESP `version`, 2 or 3 (HELLO)."""

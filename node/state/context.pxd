@@ -42,5 +42,6 @@ cdef class Context(shared_fields.ContextFields):
     cdef inline _save_for_snapshots(self, bytes key)
     cpdef modified(self, event, bytes key)
     cpdef hand_out(self)
+    cpdef record_deletion(self)
     cpdef notify(self, event, bytes key)
     cpdef notify_fields(self, event, key, fields)

@@ -483,6 +483,10 @@ class Context(shared_fields.ContextFields):
         """Record that the reply has the only copy of data that the request removes, so that no error may replace it."""
         self.client.has_removed_data = True
 
+    def record_deletion(self) -> None:
+        """Record that the request deletes data, which its transaction, script or pipeline may just have read."""
+        self.client.has_deleted_data = True
+
     def notify(self, event: str, key: bytes) -> None:
         """Report `event` on `key` to WATCH, blocked clients, client tracking and keyspace notifications.
 

@@ -40,6 +40,7 @@ def delete(ctx: Context, args: Args) -> Reply:
     for key in args[1:]:
         if ctx.delete(key):
             ctx.modified("del", key)
+            ctx.record_deletion()
             removed += 1
     return removed
 

@@ -245,6 +245,7 @@ def hdel(ctx: Context, args: Args) -> Reply:
     removed = [field for field in args[2:] if hash_value.remove(field)]
     if removed:
         ctx.modified("hdel", key)
+        ctx.record_deletion()
         ctx.notify_fields("hdel", key, removed)
         ctx.dirty += len(removed) - 1
         if hash_value.is_empty:

@@ -320,10 +320,12 @@ def json_del(ctx: Context, args: Args) -> Reply:
     if path.is_root:
         ctx.discard(key)
         ctx.modified("json.del", key)
+        ctx.record_deletion()
         return 1
     deleted = _delete_matches(find_matches(document, path))
     if deleted:
         ctx.modified("json.del", key)
+        ctx.record_deletion()
     return deleted
 
 

@@ -404,6 +404,7 @@ def lrem(ctx: Context, args: Args) -> Reply:
     removed: Int64 = list_value.remove(args[3], count, ctx.config)
     if removed:
         ctx.modified("lrem", key)
+        ctx.record_deletion()
         ctx.dirty += removed - 1
         _shrink_or_delete_list(ctx, key, list_value)
     return removed
@@ -432,6 +433,7 @@ def ltrim(ctx: Context, args: Args) -> Reply:
     tail_count: Int64 = size - 1 - stop if start <= stop else 0
     list_value.trim(head_count, tail_count, ctx.config)
     ctx.modified("ltrim", key)
+    ctx.record_deletion()
     ctx.dirty += head_count + tail_count - 1
     _shrink_or_delete_list(ctx, key, list_value)
     return OK

@@ -96,6 +96,7 @@ def srem(ctx: Context, args: Args) -> Reply:
         removed += set_value.remove(member, ctx.config)
     if removed:
         ctx.modified("srem", key)
+        ctx.record_deletion()
         ctx.dirty += removed - 1
         _delete_if_empty(ctx, key, set_value)
     return removed

@@ -118,6 +118,7 @@ def report_removal(ctx: Context, key: bytes, zset: ZSet, event: str, count: int)
     if not count:
         return
     ctx.modified(event, key)
+    ctx.record_deletion()
     ctx.dirty += count - 1
     if not len(zset):
         ctx.discard(key)

@@ -348,6 +348,7 @@ def xtrim(ctx: Context, args: Args) -> Reply:
     removed = options.trim(ctx, stream)
     if removed:
         ctx.modified("xtrim", args[1])
+        ctx.record_deletion()
         ctx.dirty += removed - 1
         options.propagate(ctx, args, stream, None)
     return removed

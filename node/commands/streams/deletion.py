@@ -49,6 +49,7 @@ def xdel(ctx: Context, args: Args) -> Reply:
     removed = sum([remove(entry_id) for entry_id in entry_ids])
     if removed:
         ctx.modified("xdel", args[1])
+        ctx.record_deletion()
         ctx.dirty += removed - 1
         if is_marked and not ctx.client.is_primary:
             propagate_deletions(ctx, args[1], entry_ids)  # In the usual spelling, which no replica takes for a trim.
@@ -91,6 +92,7 @@ def _record_and_propagate(ctx: Context, key: bytes, deleted: list[int], released
     """
     if deleted:
         ctx.modified("xdel", key)
+        ctx.record_deletion()
         ctx.dirty += len(deleted) - 1
     ctx.dirty += sum(map(len, released.values()))
     if ctx.dirty:

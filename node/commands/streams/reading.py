@@ -357,6 +357,8 @@ def _deliver_new_entries(
     `key_and_group` holds the stream's key and the group's name.
     """
     consumer.active_ms = ctx.now_ms
+    if no_ack:  # The group never gets these entries again.
+        ctx.hand_out()
     should_propagate = ctx.is_propagating
     for entry_id in entry_ids:
         stream.advance_group(group, entry_id)

@@ -39,6 +39,7 @@ def _delete_key(ctx: Context, key: bytes) -> int:
     """Delete the existing `key`, send the "del" notification, and propagate DEL or UNLINK. Return the reply, 1."""
     ctx.discard(key)
     ctx.modified("del", key)
+    ctx.record_deletion()
     ctx.propagate(b"UNLINK" if ctx.config.lazyfree_lazy_user_del else b"DEL", key)
     return 1
 

@@ -192,10 +192,14 @@ cdef class NativeTransport:
 
     cdef inline bint take_removal_mark(self) except -1:
         """Return whether the new output carries the only copy of removed data. See `Client.take_removal_mark`."""
-        if self.client is None or not self.client.has_removed_data:
+        if self.client is None or not (self.client.has_removed_data or self.client.has_deleted_data):
             return False
-        self.client.has_removed_data = self.client.blocked_on is not None
-        return True
+        cdef size_t size = self.out.size - self.released_end
+        cdef bint has_string = size > 0 and memchr(self.out.data + self.released_end, ord("$"), size) != NULL
+        cdef bint is_marked = self.client.has_removed_data or has_string
+        if self.client.blocked_on is None:
+            self.client.has_removed_data = self.client.has_deleted_data = False
+        return is_marked
 
     cdef inline bint may_reveal_data(self) noexcept:
         """Return whether any output that has yet to pass the queue of held replies may depend on the data."""

@@ -17,7 +17,7 @@ cdef class ContextFields:
 
 cdef class ClientFields:
     cdef public int64_t last_seen_ms, sent, write_offset
-    cdef public bint has_removed_data
+    cdef public bint has_deleted_data, has_removed_data
     cdef public object replay_error
 
 cdef class ExpiryFields:

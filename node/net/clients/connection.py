@@ -654,7 +654,7 @@ class Connection(asyncio.Protocol):
         if delayed:
             held, client = self._held_replies, self.client
             offset = held.get_revealed_offset(self._node.replication.offset, client.write_offset) if reveals_writes else 0
-            self.carries_removed_data = client.has_removed_data and client.take_removal_mark()
+            self.carries_removed_data = client.take_removal_mark(delayed)
             verdict = GuardVerdict.PROCEED if client.is_replica else held.decide(self, offset)
             if verdict is GuardVerdict.WAIT:
                 self._held_output, self._delayed_output = delayed, []

@@ -17,6 +17,7 @@ REMOVALS = (
     "SPOP s", "SPOP s 9", "ZPOPMIN z", "ZPOPMAX z 2", "BZPOPMIN z 0", "BZPOPMAX z 0",
     "ZMPOP 1 z MIN", "BZMPOP 0 1 z MIN", "GETDEL k", "GETSET k 2", "SET k 2 GET",
     "HGETDEL h FIELDS 1 f", "JSON.ARRPOP j", "GETEX k PXAT 1", "HGETEX h PXAT 1 FIELDS 1 f",
+    "XREADGROUP GROUP g c NOACK STREAMS x >",
 )  # fmt: skip
 KEEPING_THE_DATA = {
     "rename", "renamenx", "migrate", "lmove", "blmove", "lmovem", "blmovem", "rpoplpush", "brpoplpush", "smove",
@@ -132,6 +133,30 @@ def test_pop_outlasts_a_lost_lease(shards):
     assert worker.replies == [b"job"]
 
 
+@pytest.mark.parametrize(
+    ("write", "read", "deletion"),
+    [
+        ("RPUSH {} job", "LRANGE {} 0 9", "LTRIM {} 10 -1"),
+        ("RPUSH {} job", "LINDEX {} 0", "LREM {} 1 job"),
+        ("SET {} job", "GET {}", "UNLINK {}"),
+        ("HSET {} f job", "HGET {} f", "HDEL {} f"),
+        ("SADD {} job", "SMEMBERS {}", "SREM {} job"),
+        ("ZADD {} 1 job", "ZRANGE {} 0 9", "ZREMRANGEBYSCORE {} 0 9"),
+        ("XADD {} 1 f job", "XRANGE {} - +", "XDEL {} 1"),
+    ],
+)
+def test_transaction_that_reads_and_deletes_a_job_is_kept_like_a_pop(shards, write, read, deletion):
+    shards.pipeline(ME, write.format(QUEUE), f"SET {KEY} 1")
+    pause(shards, B, C, D, E)
+    worker = shards.send(ME, "MULTI", read.format(QUEUE), deletion.format(QUEUE), "EXEC")
+    counter = shards.send(ME, "MULTI", f"DEL {KEY}", f"INCR {KEY}", "EXEC")
+    shards.advance(REDIS_PY_TIMEOUT_MS)
+    assert counter.replies[-1].startswith("-UNCOMMITTED")
+    resume(shards, B, C, D, E)
+    shards.advance(300)
+    assert "job" in str(worker.replies[-1])
+
+
 def test_earlier_pop_does_not_keep_a_later_reply(shards):
     worker = shards.send(ME, f"RPUSH {QUEUE} job", f"RPOP {QUEUE}")
     shards.advance(100)
@@ -161,6 +186,8 @@ def test_reply_with_removed_data_is_marked(request_text):
     redis = Harness()
     for write in ("RPUSH l a b", "SADD s a", "ZADD z 1 a", "SET k 1", "HSET h f v", "JSON.SET j $ [1]"):
         redis.run(*write.split())
+    redis.run("XADD", "x", "*", "f", "v")
+    redis.run("XGROUP", "CREATE", "x", "g", 0)
     assert not redis.client.has_removed_data
     redis.run(*request_text.split())
     assert redis.client.has_removed_data
