@@ -66,7 +66,7 @@ def _serve(requests: int, results: int, result_pipe: int) -> None:
         try:
             sync_file(int.from_bytes(request), data_only=True)
         except OSError as error:
-            error_number = error.errno if error.errno in errno.errorcode else errno.EIO
+            error_number = error.errno or errno.EIO
         os.write(results, bytes([error_number]))
     for descriptor in (requests, results, result_pipe):
         os.close(descriptor)

@@ -199,11 +199,6 @@ class _DiskJob:
             self.ended.set()
 
 
-def _sync_data(descriptor: int) -> None:
-    """Fsync the data of the file `descriptor`. Raises: OSError."""
-    sync_file(descriptor, data_only=True)
-
-
 def _ignore_latency(_event: str, _ms: int) -> None:
     """Do nothing. This is the default for `AofWriter`'s `record_latency` callback."""
     return None
@@ -296,7 +291,7 @@ class AofWriter(AofWriterFields):
 
     def _choose_loop_fsync(self) -> Callable[[int], None]:
         """Return the function with which the event loop fsyncs a descriptor. Its errors go to `on_loop_fsync_error`."""
-        return self._brief_fsync.sync if self._is_synchronous else _sync_data
+        return self._brief_fsync.sync if self._is_synchronous else os.fdatasync
 
     def allow_direct_appends(self, replication_id: str, until_ms: int, latency_threshold_ms: int) -> None:
         """Let the native engine append to the AOF itself until `until_ms`, if this writer is idle and has no error.
