@@ -141,7 +141,9 @@ class CopyRun:
 
     def move_slots(self):
         if sides := [side for side in (self.source, self.target) if side.is_cluster]:
-            self.random.choice(sides).move_slots()
+            side = self.random.choice(sides)
+            if side.move_slots() == "atomic" and side is self.target:  # The keys arrive as another writer's SET or HSET.
+                self.world.note("import on the target", is_fault=True)
 
     def interrupt(self):
         self.command.stop(self.random.choice((signal.SIGINT, signal.SIGINT, signal.SIGKILL)))

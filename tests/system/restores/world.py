@@ -217,7 +217,7 @@ class Cluster(Servers):
         self.settle()
 
     def move_slots(self):
-        """Move 500 slots from the second shard to the first."""
+        """Move 500 slots from the second shard to the first, and return the method."""
         first, target = self._first_of_second, self.nodes.ids[self.primary_keys[0]]
         method = self._world.random.choice(("atomic", "classic"))
         count = 500 if method == "atomic" else 40
@@ -225,6 +225,7 @@ class Cluster(Servers):
         assert self._world.run("reshard", self.address, *options) == 0, self._world.describe()
         self._first_of_second += count
         self.settle()
+        return method
 
 
 def _serves(server):
