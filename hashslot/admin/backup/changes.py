@@ -97,7 +97,7 @@ class ChangedKeys:
         name = args[0].lower()
         if name == b"select":
             return int(args[1])
-        if name in _WHOLE_DATABASES or (name == b"cluster" and args[1].lower() == b"flushslot"):
+        if name in _WHOLE_DATABASES or (name == b"cluster" and args[1].lower() in (b"flushslot", b"setslot")):
             raise AdminError(f"the source has run {name.decode().upper()}")
         if name == b"flushdb" and self._is_copied(database):
             self._flushed.add(database)

@@ -229,7 +229,12 @@ def _wait_for_replicas(ctx: Context, timeout_ms: int) -> Deferred:
     It waits for all online replicas or, in a synchronous shard, for the in-sync replicas.
     """
     node, replication = ctx.node, ctx.node.replication
-    offset, count = replication.offset, len(replication.primary_side.online_replicas)
+
+    def count_servers() -> int:
+        """Count the online replicas that have a port. A tool that reads the stream has none, and acknowledges nothing."""
+        return sum(1 for replica in replication.primary_side.online_replicas if replica.capabilities.port)
+
+    offset, count = replication.offset, count_servers()
     replication.request_acks()
     if replication.held_replies.is_synchronous:
         committed = Deferred()
@@ -240,7 +245,7 @@ def _wait_for_replicas(ctx: Context, timeout_ms: int) -> Deferred:
 
     def have_replicas_acknowledged() -> Reply:
         """Return whether as many replicas as were online, or all that still are, have acknowledged `offset`."""
-        return node.reply_gate.count_replicas_at(offset) >= min(count, len(replication.primary_side.online_replicas))
+        return node.reply_gate.count_replicas_at(offset) >= min(count, count_servers())
 
     deadline_ms = node.io.monotonic_ms() + timeout_ms if timeout_ms else None
     replicated = node.reply_gate.wait(offset, have_replicas_acknowledged, replicas=count, deadline_ms=deadline_ms)

@@ -130,6 +130,20 @@ def test_failovers_and_slot_moves_on_both_sides_end_in_an_equal_copy(cluster, ki
     assert read_all(*target.servers[1:4]) == read_all(*source.servers[1:4])
 
 
+@pytest.mark.parametrize("kind", ["hashslot", "valkey"])
+def test_source_moves_slots_key_by_key_while_it_is_followed(cluster, single, kind, monkeypatch):
+    source, target = cluster(kind, replicas=1), single()
+    fill(source.servers[0])
+
+    def steps():
+        options = "--from", source.ids[0], "--to", source.ids[1], "--slots", 20, "--method", "classic", "--yes"
+        run("reshard", source.servers[1].address, *options)
+        yield
+
+    assert COMPLETE in follow(monkeypatch, steps(), target.address, source.servers[0].address)
+    assert read_all(target) == read_all(*source.servers[:3])
+
+
 def read_owners(server):
     return {fields[0] for fields in server.read_cluster_nodes() if fields[8:]}
 
