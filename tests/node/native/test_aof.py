@@ -2,6 +2,7 @@
 
 import errno
 import os
+from unittest.mock import Mock
 
 import pytest
 
@@ -86,15 +87,16 @@ def test_timestamps_are_added_once_per_second(tmp_path):
 
 
 def test_fsyncs_move_to_a_thread_while_the_disk_is_slow(tmp_path, monkeypatch):
+    monkeypatch.setattr(os, "fdatasync", fdatasync := Mock())
     writer = Writer(tmp_path, appendfsync="always", latency_monitor_threshold="10")
     service = writer.server.io._native._service
 
     def sync_slowly(_descriptor):
         service.fixed_guard_ns += 2 * SLOW_FSYNC_MS * 1_000_000
 
-    with monkeypatch.context() as patch:
-        patch.setattr(os, "fdatasync", sync_slowly)
-        writer.request("INCR n")
+    fdatasync.side_effect = sync_slowly
+    writer.request("INCR n")
+    fdatasync.side_effect = None
     assert writer.aof.writer.direct is None
     assert "aof-fsync-always" in writer.server.node.latency.events
     writer.request("INCR n")  # Its fsync in a thread is quick again.
