@@ -38,7 +38,7 @@ SEEDS = (1, 2, 3, 4, 5, 7, 9, 13, 18, 29, 44, 45, 73, 112, 127)
 PROCESS_SEEDS = (7,)
 OVERLAPPING_SEEDS = (0, 4, 5, 126, 161)
 INNER_SEEDS = (0, 1, 2)
-OPERATOR_SEEDS = (0, 1, 3, 6, 7, 27, 32, 70)
+OPERATOR_SEEDS = (0, 1, 3, 6, 7, 27, 32, 59, 70)
 FIXTURE_SEEDS = (32342, 436)  # A multiple of four runs with a target.
 
 _WITHOUT_TEMPLATE = {
@@ -101,7 +101,7 @@ def test_operator_who_follows_the_advice_loses_nothing_needlessly(runner: Runner
 def test_operator_plan_replays_exactly(runner: Runner) -> None:
     features = Features(native=NATIVE, shards=1, appendfsync="always", sync=True, node_timeout_ms=1000, deployment="compose")
     steps = (Step("repair_aof", 1), Step("wipe_directory", 1))
-    plan = Plan(1, features, (Step("append_and_read", 1),), steps, has_operator=True)
+    plan = Plan(2, features, (Step("append_and_read", 1),), steps, has_operator=True)
     assert require_success(runner, plan) == require_success(runner, plan)
 
 
@@ -203,7 +203,7 @@ def test_fixed_seeds_include_every_step_of_an_operator_and_both_modes_of_every_d
     plans = [generate_operator_plan(seed) for seed in OPERATOR_SEEDS]
     outlined = {entry for outline in ROUNDS.values() for entry in outline if isinstance(entry, str)}
     steps = {step.name for plan in plans for step in plan.operations}
-    others = {"restart_repeatedly", "copy_primary_and_add_replica"}
+    others = {"restart_repeatedly", "copy_primary_and_add_replica", "copy_primary_and_write", "copy_replica_and_write"}
     assert steps - _DIRECTED_RESTARTS == {*OUTAGES, *LOSSES, *STARTS, *CHANGES, *outlined, *others}
     assert {bool(plan.features.appendfsync) for plan in plans} == {False, True}
     assert len({(plan.features.deployment, plan.features.sync) for plan in plans}) == 6
