@@ -36,7 +36,14 @@ def run_commands(client: Client) -> None:
         elif random.random() < 0.02:
             client.execute(build_single("FCALL", "version", 1, key := list_keys(tag)[0], keys=[key]))
         else:
-            client.execute(*(generate_unit(random, tag) for _ in range(random.choice((1, 1, 1, 2, 6)))))
+            units = [generate_unit(random, tag) for _ in range(random.choice((1, 1, 1, 2, 6)))]
+            if not (client.world.features.upgrade_from and any(map(_has_corrected_reply, units))):
+                client.execute(*units)
+
+
+def _has_corrected_reply(unit: Unit) -> bool:
+    """Return whether the last release may answer `unit` wrongly, in a way that the changelog lists as fixed."""
+    return any({b"ACKED", b"CLAIM", b"HGETEX"}.intersection(request) for request in unit.requests)
 
 
 def _copy_through_dump(client: Client, tag: bytes) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 from itertools import count, islice
@@ -15,7 +16,7 @@ from tests.system.generated.runner import require_success
 
 pytestmark = [pytest.mark.real, pytest.mark.timeout(600)]
 
-LAST_RELEASE = "76781024"
+LAST_RELEASE = "22374701"
 
 
 @pytest.fixture(scope="module")
@@ -24,7 +25,8 @@ def last_release(tmp_path_factory) -> str:
     checkout = tmp_path_factory.mktemp("release")
     archive = subprocess.check_output(["git", "archive", LAST_RELEASE], cwd=ROOT)
     subprocess.run(["tar", "-x"], input=archive, cwd=checkout, check=True)
-    subprocess.run([sys.executable, "deploy/build_native.py"], cwd=checkout, check=True)
+    environment = {**os.environ, "PYTHONPATH": str(checkout)}  # Cython would otherwise read this checkout's declarations.
+    subprocess.run([sys.executable, "deploy/build_native.py"], cwd=checkout, env=environment, check=True)
     return str(checkout)
 
 
