@@ -61,6 +61,7 @@ def route(
     asking: bool = False,
     sharded_pubsub: bool = False,
     moves_keys: bool = False,
+    has_begun: bool = False,
 ) -> Redirect | None:
     """Return the error reply for a request to `slot`, or None if this node should serve it.
 
@@ -72,6 +73,7 @@ def route(
         asking: The client has sent ASKING, or the command implies it.
         sharded_pubsub: The command is SSUBSCRIBE, SPUBLISH or a related one.
         moves_keys: The command is MIGRATE, which is always allowed on open slots.
+        has_begun: The command is part of a script or transaction that began before the cluster went down.
     """
     owner = cluster.slot_owner(slot)
     if owner is None:
@@ -81,7 +83,7 @@ def route(
     serves = owner is myself or (reads_here and _may_read_as_replica(cluster, owner, sharded_pubsub))
     migrating = serves and slot in cluster.slotmap.migrating
     importing = not migrating and (myself.is_primary or reads_here) and slot in cluster.slotmap.importing
-    down = None if cluster.ok else _error_while_down(cluster, writes, sharded_pubsub)
+    down = None if cluster.ok or has_begun else _error_while_down(cluster, writes, sharded_pubsub)
     if down is not None:
         return down
     if migrating or importing:

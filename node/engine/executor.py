@@ -771,7 +771,8 @@ class Executor:
             return ""
         asking = bool(slow_path_flags & _ASKING or int(command.flags) & _IMPLIES_ASKING)
         writes = bool(self.admission.get_request_flags(client, command, args) & _WRITE)
-        return find_redirect(self._node.core, client, command, command.get_keys(args), slot, writes=writes, asking=asking)
+        core, keys, has_begun = self._node.core, command.get_keys(args), self._node.script_runner.busy.outlasts_outage
+        return find_redirect(core, client, command, keys, slot, writes=writes, asking=asking, has_begun=has_begun)
 
 
 def _end_asking(client: Client) -> None:

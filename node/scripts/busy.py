@@ -6,7 +6,8 @@ next slice.
 
 The invariant: **a script is one step for everything outside it.** While it is suspended, the node's background work waits
 (the BUSY slow-path flag, `NodeIO.call_later`). So do changes of its role and slots (`net/cluster_bus/bus.py`), and in a
-synchronous shard the script's own messages and notifications (`replies/held_replies.py`).
+synchronous shard the script's own messages and notifications (`replies/held_replies.py`). If the cluster goes down
+meanwhile, the script and its transaction still run to their end.
 """
 
 from __future__ import annotations
@@ -90,6 +91,8 @@ class BusyScript:
         self._slice_ends_ns = 0
         self._load_deadline_ns = 0
         self._reply = Deferred()
+        self._was_cluster_ok = False
+        """Whether a step is under way whose first script was suspended while the cluster was up."""
         self._saved_context: list[Any] = []
         self._deferred_actions: list[Callable[[], None]] = []
         self._on_step_ended: Callable[[Client], None] = lambda client: None
@@ -154,10 +157,16 @@ class BusyScript:
             "%s KILL command.", self._core.config.busy_reply_threshold, self.kind.value
         )  # fmt: skip
         self._suspended_worker = worker
+        self._was_cluster_ok |= self._core.cluster is not None and self._core.cluster.ok
         self._replication.held_replies.on_script_suspended()
         self._suspend()
         self._reply = Deferred(blocks_client=True)
         return self._reply
+
+    @property
+    def outlasts_outage(self) -> bool:
+        """Whether the running command is part of a step that began while the cluster was up, and so gets no CLUSTERDOWN."""
+        return self._was_cluster_ok and not self._core.flags.mask & SlowPathFlags.BUSY
 
     def close(self) -> None:
         """End the idle greenlet, which the garbage collector cannot free.
@@ -254,6 +263,7 @@ class BusyScript:
     def _end_step(self, client: Client) -> None:
         """Let everything continue that has waited for the script of `client`, whose writes have now been propagated."""
         io, replication = self._core.io, self._replication
+        self._was_cluster_ok = False
         replication.flush()
         replication.held_replies.on_script_ended(replication.offset)
         self._on_step_ended(client)

@@ -52,11 +52,20 @@ def count_present_keys(core: NodeCore, slot: int, keys: Sequence[bytes]) -> KeyP
 
 
 def find_redirect(
-    core: NodeCore, client: Client, command: Command, keys: Sequence[bytes], slot: int, *, writes: bool, asking: bool
+    core: NodeCore,
+    client: Client,
+    command: Command,
+    keys: Sequence[bytes],
+    slot: int,
+    *,
+    writes: bool,
+    asking: bool,
+    has_begun: bool = False,
 ) -> str:
     """Return the error text (MOVED, ASK, TRYAGAIN or CLUSTERDOWN), or "" if this node may serve `keys` in `slot`.
 
     `writes` is true if the request may write. `asking` is true if the client sent ASKING first, or the command implies it.
+    `has_begun` is as for `route`.
     """
     assert core.cluster is not None
     redirect = route(
@@ -69,6 +78,7 @@ def find_redirect(
         asking=asking,
         sharded_pubsub=bool(int(command.flags) & _PUBSUB),
         moves_keys=command.name == "migrate",
+        has_begun=has_begun,
     )
     return "" if redirect is None else redirect.text
 

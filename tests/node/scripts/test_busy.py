@@ -19,8 +19,8 @@ SLOW = "for i = 1, 2e6 do local x = i end"
 class FastClockHarness(Harness):
     """A node whose clock advances a millisecond per reading, with a `busy-reply-threshold` of one millisecond."""
 
-    def __init__(self, **settings: str) -> None:
-        super().__init__(settings={"busy-reply-threshold": "1", **settings})
+    def __init__(self, *, clustered: bool = False, **settings: str) -> None:
+        super().__init__(settings={"busy-reply-threshold": "1", **settings}, clustered=clustered)
         self.ticks = 0
         self.io.ticks_ns = self._advance_ticks  # type: ignore[method-assign]
         self.other = self.connect()
@@ -157,6 +157,20 @@ def test_transaction_is_suspended_as_a_whole(redis: FastClockHarness) -> None:
     propagated.capture(b"PING")  # Discards what was propagated so far.
     assert redis.finish(reply) == ["OK", 2, 3]
     assert redis.run_as_other("GET", "a") == b"3"
+
+
+def test_step_runs_to_its_end_although_the_cluster_goes_down(libraries: str) -> None:
+    redis = start_lua(FastClockHarness(clustered=True), libraries)
+    script = f"{SLOW} return redis.call('incr', 'a')"
+    for request in (["MULTI"], ["SET", "a", 1], ["EVAL", script, 1, "a"], ["INCR", "a"]):
+        redis.run(*request)
+    reply = redis.start("EXEC")
+    redis.node.cluster.ok = False
+    redis.node.cluster.refresh_slot_tables()
+    assert redis.run_as_other("WATCH", "a").startswith("CLUSTERDOWN")
+    assert redis.finish(reply) == ["OK", 2, 3]
+    assert redis.run_as_other("INCR", "a").startswith("CLUSTERDOWN")
+    assert "while the cluster is down" in redis.finish(redis.start("EVAL", script, 0))
 
 
 def test_busy_error_aborts_another_clients_transaction(redis: FastClockHarness) -> None:
