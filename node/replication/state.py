@@ -259,7 +259,10 @@ class Replication(ReplicationFields):
     def feed_control(self, args: Args) -> None:
         """Append the command `args`, which changes no data, so that no commit has to wait for it."""
         data_end = self.data_end
-        self.feed(max(self.selected_database, 0), args)
+        try:
+            self.feed(max(self.selected_database, 0), args)
+        except MemoryError as error:
+            self.divergence.on_write_lost("The replication stream could not be sent", error)
         self._control_span = data_end, self.offset
 
     def _append_control(self, data: bytes) -> None:
