@@ -75,8 +75,8 @@ class ClusterPast:
         records = {each: own for each in directories if has_roles(each) and (own := read_roles(each))}
         self._generations = {directory: list_generations(directory) for directory in records}
         self._last = [Stretch(directory, own[-1], math.inf) for directory, own in records.items() if own[-1].shard]
-        stretches = sorted(list_stretches(records), key=lambda each: -each.record.time_ms)
-        self._stretches = [each for each in stretches if each.first_s * 1000 <= each.end_ms]
+        newest_first = sorted(stretches := list_stretches(records), key=lambda each: -each.record.time_ms)
+        self._stretches = [each for each in newest_first if each.first_s * 1000 <= each.end_ms]
         self._node_starts_ms = {each.node: each.time_ms for own in records.values() for each in reversed(own)}
         self._epoch_starts_ms = {(each.record.shard, each.record.config_epoch): each.record.time_ms for each in stretches}
 

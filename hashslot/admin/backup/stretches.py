@@ -38,7 +38,7 @@ class Stretch(Struct, frozen=True):
 
 
 def list_stretches(records: Mapping[Path, Sequence[RoleRecord]]) -> list[Stretch]:
-    """Return the stretches that the `records` of each AOF directory prove."""
+    """Return the stretches that the `records` of each AOF directory prove, its last first, whatever the clock showed."""
     successors: dict[int, tuple[int, int]] = {}
     for before, first in (pair for own in records.values() for pair in pairwise(own)):
         if first.end_ms and before.history not in (0, first.history):
