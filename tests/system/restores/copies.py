@@ -142,7 +142,8 @@ class CopyRun:
     def move_slots(self):
         if sides := [side for side in (self.source, self.target) if side.is_cluster]:
             side = self.random.choice(sides)
-            if side.move_slots() == "atomic" and side is self.target:  # The keys arrive as another writer's SET or HSET.
+            method = side.move_slots(is_source=side is self.source)
+            if method == "atomic" and side is self.target:  # The keys arrive as another writer's SET or HSET.
                 self.world.note("import on the target", is_fault=True)
 
     def interrupt(self):

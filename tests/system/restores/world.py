@@ -216,8 +216,13 @@ class Cluster(Servers):
         self.nodes.restart(*self.nodes.all)
         self.settle()
 
-    def move_slots(self):
-        """Move 500 slots from the second shard to the first, and return the method."""
+    def move_slots(self, *, is_source=True):
+        """Move 500 slots from the second shard to the first, and return the method.
+
+        MIGRATE sends TTLs, so expiry times grow by its latency, as on Redis. A source gets the model's times back.
+        """
+        second = self.primaries[1]
+        expiry_times = {key: second.client.pexpiretime(key) for key in second.client.scan_iter()} if is_source else {}
         first, target = self._first_of_second, self.nodes.ids[self.primary_keys[0]]
         method = self._world.random.choice(("atomic", "classic"))
         count = 500 if method == "atomic" else 40
@@ -225,6 +230,9 @@ class Cluster(Servers):
         assert self._world.run("reshard", self.address, *options) == 0, self._world.describe()
         self._first_of_second += count
         self.settle()
+        for key, time_ms in expiry_times.items():
+            if method == "classic" and time_ms > 0 and self.find_owner(key) is not second:
+                self.send(0, "PEXPIREAT", key, time_ms)
         return method
 
 
