@@ -9,6 +9,7 @@ import psutil
 import pytest
 import redis
 
+from hashslot.node.native.choice import NATIVE
 from tests.support.processes.cluster import ProcessCluster
 from tests.support.processes.polling import until
 
@@ -292,7 +293,8 @@ def test_pause_of_the_process_does_not_end_a_script_without_loops_halfway(nodes,
     script = "redis.call('decrby', KEYS[1], 30) " + "cjson.decode(redis.call('get', KEYS[3])) " * 6
     script += "return redis.call('incrby', KEYS[2], 30)"
     keys, writer = ["{a}from", "{a}to", "{a}json"], connect()
-    nodes.execute(PRIMARY, "SET", keys[2], str(list(range(1_000_000))))
+    count = 1_000_000 if NATIVE else 30_000  # The Python engine's cjson is written in Lua.
+    nodes.execute(PRIMARY, "SET", keys[2], str(list(range(count))))
     process = psutil.Process(nodes.info(PRIMARY, "server")["process_id"])
     cpu_s = process.cpu_times().user
     writer.send_command("EVAL", script, 3, *keys)
