@@ -21,6 +21,7 @@ LOADING = "LOADING Redis is loading the dataset in memory"
 MASTER_DOWN = "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'."
 OUT_OF_MEMORY = "OOM command not allowed when used memory > 'maxmemory'."
 COMMIT_OVERDUE = "CLUSTERDOWN This primary cannot commit an earlier write, and may be partitioned. Retry later."
+FAILOVER_OVERDUE = "CLUSTERDOWN A manual failover has paused writes, and has not ended yet. Retry later."
 NO_REPLICAS = "NOREPLICAS Not enough good replicas to write."
 SAVE_FAILED = (
     "MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to disk. Commands that may "

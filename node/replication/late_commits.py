@@ -2,7 +2,8 @@
 
 redis-py repeats a request after 5 s without a reply. A primary that is partitioned, or whose disk has stalled, would run
 each attempt, and might commit them all later. So new writes wait once a commit is `LATE_NS` old. At `OVERDUE_NS`, the writes
-that have run get UNCOMMITTED, and all others are refused until that commit has come.
+that have run get UNCOMMITTED, and all others are refused until that commit has come. The writes that a manual failover
+holds back are refused at the same age, because that pause can last for longer than a client waits.
 """
 
 from enum import Enum
@@ -39,10 +40,16 @@ class LateCommits:
         self._last_pause = 0, 0
         """The start and the end of the last time in which writes waited, and then ran."""
         self._ticked_ns = self._patient_until_ns = 0
+        self._failover_since_ns: int | None = None
+        self.is_failover_overdue = False
 
-    def tick(self, now_ns: int, *, is_primary: bool) -> None:
-        """Update `stage`, and end the waits that are overdue."""
+    def tick(self, now_ns: int, *, is_primary: bool, is_failing_over: bool) -> None:
+        """Update `stage` and `is_failover_overdue`, and end the waits that are overdue.
+
+        `is_failing_over` says whether a manual failover has paused writes.
+        """
         held = self._held
+        self._time_failover(now_ns, is_paused=is_failing_over and is_primary and held.is_synchronous)
         if now_ns - self._ticked_ns > _SUSPENSION_NS:
             self._patient_until_ns = now_ns + _CATCH_UP_NS
         self._ticked_ns = now_ns
@@ -58,6 +65,14 @@ class LateCommits:
         overdue_ns = now_ns - OVERDUE_NS
         pause_start_ns, pause_end_ns = self._last_pause
         held.give_up(max(overdue_ns, pause_end_ns + _RESUMING_NS) if pause_start_ns <= overdue_ns else overdue_ns)
+
+    def _time_failover(self, now_ns: int, *, is_paused: bool) -> None:
+        """Time the pause of a manual failover. The writes that run after it count as having begun with it."""
+        since_ns = now_ns if self._failover_since_ns is None else self._failover_since_ns
+        if not is_paused and self._failover_since_ns is not None and not self.is_failover_overdue:
+            self._last_pause = since_ns, now_ns
+        self._failover_since_ns = since_ns if is_paused else None
+        self.is_failover_overdue = is_paused and now_ns - since_ns >= OVERDUE_NS
 
     def _end_stage(self, now_ns: int) -> None:
         """Let writes run again. Those that have waited count as having begun with the pause."""

@@ -79,6 +79,24 @@ def test_wait_before_a_write_counts_towards_the_time_for_its_answer(shards):
     assert client.replies[0].startswith("-UNCOMMITTED")
 
 
+def stall_manual_failover(shards):
+    shards.send(D, "CLUSTER FAILOVER")
+    shards.until(lambda: shards.nodes[ME].node.cluster.manual_failover.replica == D)
+    pause(shards, D)
+    shards.until(lambda: shards.nodes[ME].node.pause.failover_until_ms > 0)
+
+
+def test_write_is_refused_in_time_while_a_manual_failover_stalls(shards):
+    """Safety rule: see `test_writes_wait_and_then_fail_without_running_while_a_commit_is_late`."""
+    stall_manual_failover(shards)
+    client = shards.send(ME, f"INCR {KEY}")
+    shards.advance(REDIS_PY_TIMEOUT_MS - 500)
+    assert client.replies[0].startswith("-CLUSTERDOWN A manual failover")
+    shards.until(lambda: not shards.nodes[ME].node.pause.is_active, 3000)
+    shards.advance(200)
+    assert shards.time_request(ME, f"INCR {KEY}")[0] == 2
+
+
 def test_pause_of_the_primary_itself_fails_no_write(shards):
     client = shards.send(ME, f"INCR {KEY}")
     shards.until(lambda: bool(shards.nodes[ME].node.replication.held_replies), 100)
