@@ -10,7 +10,7 @@ cdef int64_t _PACKED_TIME_LIMIT_MS, _PACKED_TIMES_BYTES_MAX
 
 @cython.final
 cdef class FieldExpiries:
-    cdef readonly object _queue, _times
+    cdef readonly object _times
     cdef int64_t _count
     cdef readonly int64_t none_before_ms
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
-from heapq import heapify, heappop, heappush
 from itertools import groupby, islice
 from operator import itemgetter
 from typing import Any, Protocol, cast
@@ -12,15 +11,15 @@ from hashslot.node.kernels.buffers import SCORED, create_buffer
 from hashslot.node.kernels.scores import delete_ranks, find_rank, get_score, insert_member
 from hashslot.node.native.compiled_modules import Int64
 from hashslot.node.text.numbers import LLONG_MAX
+from hashslot.node.types.tables.dict_expiry_table import DictExpiryTable
 
 _PACKED_TIMES_BYTES_MAX = 2048
 _PACKED_TIME_LIMIT_MS = 1 << 53
 """A score is exact below this time."""
-_STALE_ITEMS_MAX = 64
 
 
 class ExpiryTable(Protocol):
-    """The methods that a large `FieldExpiries.by_field` has beyond a mapping's. It iterates in order of time."""
+    """The methods that a large `FieldExpiries.by_field` has beyond a mapping's. Unless a dict, it is ordered by time."""
 
     def find_earliest(self) -> tuple[bytes, int] | None:
         """Return the field that expires first and its expiry time, or None if the table is empty."""
@@ -29,7 +28,7 @@ class ExpiryTable(Protocol):
         """Return a mapping for lookups that later changes do not affect, without copying the table."""
 
 
-_expiry_table_class: Callable[[dict[bytes, int]], Any] | None = None
+_expiry_table_class: Callable[[dict[bytes, int]], Any] = DictExpiryTable
 
 
 def set_expiry_table_class(table_class: Callable[[dict[bytes, int]], Any]) -> None:
@@ -46,22 +45,20 @@ def snapshot_expiry_times(by_field: Mapping[bytes, int]) -> Mapping[bytes, int]:
 class FieldExpiries:
     """The expiry times of the fields of one hash, in Unix milliseconds.
 
-    A few times are packed like the scores of a small sorted set (`kernels/scores.py`). More times are in the native
-    engine's `ExpiryTable`, or else in a dict beside a heap.
+    A few times are packed like the scores of a small sorted set (`kernels/scores.py`). More times are in an
+    `ExpiryTable`.
 
     Attributes:
         none_before_ms: No field expires before this time. `find_next_expiry_ms` makes it exact.
     """
 
-    __slots__ = ("_count", "_queue", "_times", "none_before_ms")
+    __slots__ = ("_count", "_times", "none_before_ms")
 
     def __init__(self, by_field: Mapping[bytes, int]) -> None:
         """Start tracking the expiry times in `by_field`."""
         self._times: Any = b"\0"
         self._count = 0
         """The number of packed times."""
-        self._queue: list[tuple[int, bytes]] | None = None
-        """The heap of (expiry time, field) pairs, some of which may be outdated. None unless the times are in a dict."""
         self.none_before_ms = LLONG_MAX
         for field, expiry_ms in by_field.items():
             self.set(field, expiry_ms)
@@ -85,20 +82,7 @@ class FieldExpiries:
         clone = FieldExpiries({})
         clone._times = self._times if type(self._times) is bytes else self._times.copy()
         clone._count, clone.none_before_ms = self._count, self.none_before_ms
-        clone._rebuild_queue()
         return clone
-
-    def _rebuild_queue(self) -> None:
-        """Rebuild the heap without its outdated entries, if the times are in a dict."""
-        if type(self._times) is dict:
-            self._queue = [(ms, field) for field, ms in self._times.items()]
-            heapify(self._queue)
-
-    def _unpack(self) -> None:
-        """Convert packed times to the form for many."""
-        by_field = self._unpack_earliest(self._count)
-        self._times = by_field if _expiry_table_class is None else _expiry_table_class(by_field)
-        self._rebuild_queue()
 
     def get(self, field: bytes) -> int | None:
         """Return the expiry time of `field`, or None if it has none."""
@@ -129,23 +113,14 @@ class FieldExpiries:
                 self._times = insert_member(self._times, self._count, field, expiry_ms)
                 self._count += 1
                 return
-            self._unpack()
+            self._times = _expiry_table_class(self._unpack_earliest(self._count))
         self._times[field] = expiry_ms
-        if self._queue is not None:
-            heappush(self._queue, (expiry_ms, field))
-            if len(self._queue) > 2 * len(self._times) + _STALE_ITEMS_MAX:
-                self._rebuild_queue()
 
     def _find_earliest(self) -> tuple[bytes, int] | None:
         """Return the field that expires first and its expiry time, or None if no field has one."""
-        queue, times = self._queue, self._times
-        if type(times) is bytes:
+        if type(self._times) is bytes:
             return self._unpack_earliest(1).popitem() if self._count else None
-        if queue is None:
-            return cast(ExpiryTable, times).find_earliest()
-        while queue and times.get(queue[0][1]) != queue[0][0]:
-            heappop(queue)
-        return (queue[0][1], queue[0][0]) if queue else None
+        return cast(ExpiryTable, self._times).find_earliest()
 
     def find_next_expiry_ms(self) -> int | None:
         """Return the earliest expiry time, or None if no field has one."""
@@ -156,7 +131,7 @@ class FieldExpiries:
     def group_by_time(self, count: int) -> Iterator[tuple[int, list[bytes]]]:
         """Yield each expiry time with the fields that have it, in batches of at most `count` fields."""
         items, get_time = self.by_field.items(), itemgetter(1)
-        for expiry_ms, group in groupby(sorted(items, key=get_time) if type(self._times) is dict else items, get_time):
+        for expiry_ms, group in groupby(sorted(items, key=get_time) if isinstance(self._times, dict) else items, get_time):
             while fields := [field for field, _ in islice(group, count)]:
                 yield expiry_ms, fields
 

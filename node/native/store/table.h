@@ -137,15 +137,15 @@ typedef struct {
 typedef struct SlotTables {
     Table *tables;
     uint32_t count;                     /* number of slots: 16384, or 1 outside cluster mode */
-    bool registered;                    /* whether it is in the list of store/defrag.c; false once it is being freed */
-    bool touch_on_write;                /* under an LRM policy, only a modification counts as an access */
-    bool touch_on_lookup;               /* whether each lookup by Python is an access (node/memory/key_access.py) */
+    uint32_t clock : 24;                /* the access clock for a key that is accessed now; 0 if accesses are not tracked */
+    bool registered : 1;                /* whether it is in the list of store/defrag.c; false once it is being freed */
+    bool touch_on_write : 1;            /* under an LRM policy, only a modification counts as an access */
+    bool touch_on_lookup : 1;           /* whether each lookup by Python is an access (node/memory/key_access.py) */
     uint64_t key_count, expiring_count; /* all keys, and keys with an expiry time */
     int64_t earliest_expiry;            /* no key expires before this, except those that active expiry has yet to visit */
     uint64_t snapshot_bits;             /* bits of the running snapshots, plus BUCKET_ADDRESS while one runs without a bit */
     uint64_t visited_bits;
     struct EarlyWrites *early_writes[3]; /* per snapshot bit: keys saved just before a change (rdb/rdb.h), or NULL */
-    uint32_t clock;                      /* the access clock for a key that is accessed now; 0 if accesses are not tracked */
     uint32_t lfu_factor;                 /* lfu-log-factor + 1 under an LFU policy, otherwise 0 */
     uint32_t lfu_decay;                  /* lfu-decay-time */
     uint32_t *group_counts; /* keys per group of 128 slots, to find the n-th key quickly; NULL if there is one slot */

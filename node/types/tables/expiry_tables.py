@@ -45,7 +45,8 @@ class NativeExpiryTable(ZsetTable, MutableMapping[bytes, int]):
             yield from self.slice(start, min(start + _ITERATION_BATCH, len(self)))[0]
 
     def __setitem__(self, field: bytes, expiry_ms: int) -> None:
-        self._save_for_snapshots(field)
+        if self._snapshots:
+            self._save_for_snapshots(field)
         self.put(field, expiry_ms, _TIME.pack(expiry_ms))
 
     def __delitem__(self, field: bytes) -> None:

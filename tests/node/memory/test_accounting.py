@@ -111,7 +111,7 @@ def test_hashes_with_field_ttls_are_small_and_leave_nothing_behind() -> None:
     empty = measure_at_rest(redis)
     for number in range(count):
         redis.run("HSETEX", f"k:{number}", "EX", 3600, "FIELDS", 1, "a", "v" * 100)
-    assert measure_at_rest(redis) - empty < 730 * count
+    assert measure_at_rest(redis) - empty < 700 * count
     for number in range(count):
         redis.run("DEL", f"k:{number}")
     redis.node.memory.tick()
