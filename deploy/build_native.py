@@ -71,7 +71,10 @@ FLAGS = (
     "-ffp-contract=off",  # On ARM, compilers fuse multiplications and additions, which rounds differently than Python.
 )
 WARNINGS = ("-Wall", "-Wextra", "-Wno-unused-parameter")
-TRANSLATED_FLAGS = ("-w", "-fno-plt", '-DCYTHON_SMALL_CODE=__attribute__((cold, optimize("O0")))')
+TRANSLATED_FLAGS = (
+    *("-w", "-fno-plt", '-DCYTHON_SMALL_CODE=__attribute__((cold, optimize("O0")))'),
+    *("-include", "bridge/tracebacks.h"),
+)
 """Options for Cython's output. Without the PLT, each call of the interpreter saves a jump. The macro marks the functions
 that run once, on import."""
 OPTIMIZATION_LEVELS = (

@@ -12,6 +12,9 @@ cdef extern from "bridge/arguments.h":
 cdef extern from "bridge/python_reply.h":
     bint reply_python_value(Call *call, object value, object encode) except 0
 
+cdef extern from "bridge/tracebacks.h":
+    PyObject *error_reply_class
+
 cdef extern from "rdb/rdb.h":
     int rdb_save_before_change(SlotTables *slots, uint64_t *bucket)
 
@@ -30,6 +33,7 @@ cdef class HandlerAdapter:
     """Calls the Python handler of a request, and finishes the request. It is the `FastPath` of the node's `Context`."""
 
     def __cinit__(self, Dispatcher dispatcher, node):
+        global error_reply_class
         from hashslot.node.engine.terminated_tokens import retry_with_trimmed_tokens
         from hashslot.node.protocol.deferred import Deferred
         from hashslot.node.protocol.errors import CommandError
@@ -42,6 +46,7 @@ cdef class HandlerAdapter:
         self.deferred_class, self.error_class = Deferred, CommandError
         self.retry_with_trimmed_tokens, self.required_level = retry_with_trimmed_tokens, required_level
         self.encode_error, self.known_errors = encode_error, {}
+        error_reply_class = <PyObject *>CommandError
         node.context.fast_path = self
 
     # Services for the context ----------------------------------------------------------------------------------------------
