@@ -15,6 +15,8 @@ from sys import getrefcount, getsizeof, maxsize
 from types import GetSetDescriptorType
 from typing import Any
 
+from hashslot.node.native.compiled_modules import Int64
+
 SAMPLES = 16
 _NESTED_SAMPLES = 4
 """Each sample of the outermost container may lead to this many samples of the containers within it."""
@@ -31,7 +33,7 @@ def round_to_block(size: int) -> int:
 
 def estimate_value_size(value: object, samples: int = SAMPLES) -> int:
     """Return the bytes of `value` and everything it owns, from up to `samples` elements of each container (0 for all)."""
-    return _estimate(value, samples or maxsize, samples * _NESTED_SAMPLES or maxsize << 64, set())
+    return _estimate(value, samples or maxsize, min(samples * _NESTED_SAMPLES, maxsize) or maxsize, set())
 
 
 def _estimate(value: Any, samples: int, budget: int, visited: set[int]) -> int:
@@ -42,32 +44,51 @@ def _estimate(value: Any, samples: int, budget: int, visited: set[int]) -> int:
     """
     kind = type(value)
     if kind in _FLAT_TYPES:
-        return (getsizeof(value) + 15) & -16
+        return round_to_block(getsizeof(value))
     if kind is int:
         return 0 if -5 <= value <= 256 else round_to_block(getsizeof(value))  # Python shares small integers.
     if kind in _FREE_TYPES:
         return 0
-    size = round_to_block(getsizeof(value))
-    if isinstance(value, (dict, list, tuple, set, frozenset, deque)):
-        count = min(len(value), samples, budget)
+    size: Int64 = round_to_block(getsizeof(value))
+    if isinstance(value, (dict, list, tuple, set, frozenset)) or kind is deque:
+        count: Int64 = min(len(value), samples, budget)
         if not count:
             return size
-        share = budget if samples == maxsize else max(1, budget // count)
-        return size + sum([_estimate(part, samples, share, visited) for part in _sample(value, count)]) * len(value) // count
+        share: Int64 = budget if budget == maxsize else max(1, budget // count)
+        sampled = 0
+        for part in _sample(value, count):
+            sampled += _estimate(part, samples, share, visited)
+        return size + sampled * len(value) // count
     if not hasattr(kind, "__slots__"):
         return size
     if id(value) in visited:
         return 0
     visited.add(id(value))
+    return size + _estimate_attributes(value, samples, budget, visited)
+
+
+def _estimate_attributes(value: Any, samples: int, budget: int, visited: set[int]) -> int:
+    """Return the estimated bytes of the attributes of `value`, an instance with `__slots__`."""
+    size: Int64 = 0
     attributes = gc.get_referents(value)
-    for part, references in zip(attributes, list(map(getrefcount, attributes)), strict=True):
+    references = list(map(getrefcount, attributes))
+    for index in range(len(attributes)):
         # A shared instance is counted in the container that holds it, as the consumer of a stream's pending entry is.
-        if references <= _SOLE_OWNER_REFCOUNT or not hasattr(part, "__slots__"):
-            size += _estimate(part, samples, budget, visited)
+        if references[index] <= _SOLE_OWNER_REFCOUNT or not hasattr(attributes[index], "__slots__"):
+            size += _estimate(attributes[index], samples, budget, visited)
     for name in _list_compiled_attributes(value.__class__):  # The garbage collector misses those declared as strings.
-        if type(part := getattr(value, name)) in _FLAT_TYPES and not any(part is seen for seen in attributes):
+        part = getattr(value, name)
+        if type(part) in _FLAT_TYPES and not _is_among(part, attributes):
             size += round_to_block(getsizeof(part))
     return size
+
+
+def _is_among(wanted: object, objects: list[object]) -> bool:
+    """Return whether the very object `wanted` is in `objects`."""
+    for each in objects:  # noqa: SIM110 - Compiled, a generator is many times slower.
+        if each is wanted:
+            return True
+    return False
 
 
 @cache

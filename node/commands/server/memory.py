@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING
 from hashslot.node.commands.arguments import OptionReader
 from hashslot.node.commands.help import add_help
 from hashslot.node.commands.server.memory_report import MemoryReport, build_memory_report
-from hashslot.node.keyspace.value_size import SAMPLES
 from hashslot.node.memory.clients import get_client_memory_limit
 from hashslot.node.memory.process import trim_heap
 from hashslot.node.memory.sizes import estimate_key_size
@@ -24,6 +23,7 @@ if TYPE_CHECKING:
 
 group = CommandGroup("server")
 
+_DEFAULT_SAMPLES = 5
 _IDLE_GROWTH_BYTES = 5 << 20
 _SIGNIFICANT_BYTES = 10 << 20
 _PER_SHARD_HINTS = ("nondeterministic_output", "request_policy:all_shards", "response_policy:special")
@@ -165,7 +165,7 @@ def memory_stats(ctx: Context, args: Args) -> Reply:
 )
 def memory_usage(ctx: Context, args: Args) -> Reply:
     """Handle MEMORY USAGE: reply with the estimated bytes that a key and its value use, or nil if the key does not exist."""
-    samples = SAMPLES
+    samples = _DEFAULT_SAMPLES
     options = OptionReader(args, 3)
     for option in options:
         if option != b"SAMPLES":
