@@ -16,6 +16,7 @@ cdef class ElementBuffer:
     cpdef bytes get(self, Py_ssize_t index)
     cpdef double get_score(self, Py_ssize_t index) except? -1
     cpdef set_score(self, Py_ssize_t index, double score)
+    cpdef add_scores(self)
     cpdef list to_list(self)
     cpdef append(self, bytes element, double score)
     cpdef extend(self, list elements)

@@ -32,7 +32,7 @@ class ElementBuffer:
     """A sequence of strings that can only grow. Each index that is passed to a method must exist.
 
     Attributes:
-        layout: what the elements mean. It may be changed, but not to `SCORED`.
+        layout: what the elements mean. It may be changed, but to `SCORED` only with `add_scores`.
         longest: the length of the longest element.
     """
 
@@ -59,6 +59,10 @@ class ElementBuffer:
         """Replace the score of the element at `index`, if the layout has scores."""
         if self.layout == SCORED:
             self._scores[index] = score
+
+    def add_scores(self) -> None:
+        """Change the layout to `SCORED`, with the score 1 for each element."""
+        self._scores, self.layout = [1.0] * len(self._elements), SCORED
 
     def to_list(self) -> list[bytes]:
         """Return a new list of the elements."""

@@ -1,7 +1,7 @@
 """The native form of buffers.py, on the structure of store/elements.h."""
 
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
-from cpython.mem cimport PyMem_Calloc, PyMem_Free
+from cpython.mem cimport PyMem_Calloc, PyMem_Free, PyMem_Realloc
 from cpython.object cimport PyObject_TypeCheck, PyTypeObject as TypeObject
 from libc.float cimport DBL_MIN
 from libc.math cimport NAN
@@ -111,6 +111,15 @@ cdef class ElementBuffer:
         check_range(index, index + 1, self.data.count)
         if self.data.layout == LAYOUT_SCORED:
             self.data.scores[index] = score
+
+    cpdef add_scores(self):
+        cdef size_t index
+        cdef double *scores = <double *>PyMem_Realloc(self.data.scores, self.data.count_capacity * sizeof(double))
+        if scores == NULL:
+            raise MemoryError
+        self.data.scores, self.data.layout = scores, LAYOUT_SCORED
+        for index in range(self.data.count):
+            scores[index] = 1
 
     cpdef list to_list(self):
         cdef size_t index
@@ -224,6 +233,8 @@ cdef class ElementBuffer:
 
     cpdef ElementBuffer sort(self, bint descending, size_t limit):
         cdef ElementBuffer result = create_buffer(self.data.layout)
+        PyMem_Free(self.positions)  # Sorting needs the room, and `find` can build it again.
+        self.positions, self.mask = NULL, 0
         elements_sort(&self.data, &result.data, descending, limit)
         return result
 

@@ -115,30 +115,33 @@ class EncodedArray(bytes):
     __slots__ = ()
 
 
-@shared_slots("LAZY_ARRAY", "count get_element")
+@shared_slots("LAZY_ARRAY", "count part_count get_part")
 class LazyArray:
-    """An array whose elements are created one at a time while it is encoded; see `build_array`."""
+    """An array of `count` elements that are created while it is encoded, as `get_part(index)` for each of `part_count`.
 
-    __slots__ = ("count", "get_element")
+    A part is one element, or an `EncodedReply` of several. The function may be called after later commands have run, so it
+    must not read a stored value.
+    """
 
-    def __init__(self, count: int, get_element: Callable[[int], Reply]) -> None:
-        """Create an array of `get_element(index)` for each index below `count`."""
-        self.count, self.get_element = count, get_element
+    __slots__ = ("count", "get_part", "part_count")
 
-    def to_list(self) -> list[Reply]:
-        """Create all elements."""
-        return list(map(self.get_element, range(self.count)))
+    def __init__(self, count: int, part_count: int, get_part: Callable[[int], Reply]) -> None:
+        self.count, self.part_count, self.get_part = count, part_count, get_part
+
+    def encode(self, encode_part: Callable[[Reply], bytes]) -> bytes:
+        """Return the array in the RESP version of `encode_part`."""
+        parts = map(self.get_part, range(self.part_count))
+        return b"".join([b"*%d\r\n" % self.count, *map(encode_part, parts)])
 
 
 _EAGER_ELEMENTS_MAX: Final = 256
 
 
 def build_array(count: int, get_element: Callable[[int], Reply]) -> Reply:
-    """Return an array of `get_element(index)` for each index below `count`. A long one never exists as a whole.
-
-    The function may be called after later commands have run, so it must not read a stored value.
-    """
-    return LazyArray(count, get_element) if count > _EAGER_ELEMENTS_MAX else list(map(get_element, range(count)))
+    """Return an array of `get_element(index)` for each index below `count`. A long one is a `LazyArray`."""
+    if count > _EAGER_ELEMENTS_MAX:
+        return LazyArray(count, count, get_element)
+    return list(map(get_element, range(count)))
 
 
 class TemplateArray:
@@ -527,7 +530,7 @@ _ENCODERS2: Final[dict[type, Encoder]] = {
     ElementBuffer: lambda value: _encode_natively(value, 2, _encode_buffer2),
     NamedPairs: _encode_array2,
     EncodedArray: lambda value: value,
-    LazyArray: lambda value: _encode_array2(value.to_list()),
+    LazyArray: lambda value: value.encode(encode2),
     TemplateArray: lambda value: _encode_template_array(value, encode2),
     FlatMap: _encode_bulk_strings,
     Push: _encode_array2,
@@ -556,7 +559,7 @@ _ENCODERS3: Final[dict[type, Encoder]] = {
     ReusedArray: _encode_reused3,
     Pairs: _encode_pairs3,
     ElementBuffer: lambda value: _encode_natively(value, 3, _encode_buffer3),
-    LazyArray: lambda value: _encode_array3(value.to_list()),
+    LazyArray: lambda value: value.encode(encode3),
     TemplateArray: lambda value: _encode_template_array(value, encode3),
     FlatMap: _encode_flat_map3,
     NamedPairs: _encode_named_pairs3,

@@ -145,7 +145,9 @@ class Array:
             values, first = self._slices[slice_number], slice_number << SLICE_BITS
             last = first + (1 << SLICE_BITS) - 1
             indexes = range(low if low > first else first, (high if high < last else last) + 1)
-            if len(indexes) > _PROBES_PER_VALUE * len(values):
+            if len(values) == 1 << SLICE_BITS:
+                yield reversed(indexes) if backwards else indexes, values
+            elif len(indexes) > _PROBES_PER_VALUE * len(values):
                 yield sorted(filter(indexes.__contains__, values), reverse=backwards), values
             else:
                 yield filter(values.__contains__, reversed(indexes) if backwards else indexes), values
@@ -168,9 +170,11 @@ class Array:
         if start >> SLICE_BITS == end >> SLICE_BITS:
             indexes = range(start, end + 1) if start <= end else range(start, end - 1, -1)
             return list(map(self._slices.get(start >> SLICE_BITS, {}).get, indexes))
-        found: list[bytes | None] = [None] * (abs(end - start) + 1)
-        for index, value in self.items(start, end):
-            found[abs(index - start)] = value
+        if start > end:
+            return self.get_range(end, start)[::-1]
+        found: list[bytes | None] = []
+        for first in range(start >> SLICE_BITS << SLICE_BITS, end + 1, 1 << SLICE_BITS):
+            found += self.get_range(max(start, first), min(end, first + (1 << SLICE_BITS) - 1))
         return found
 
     def delete_range(self, low: int, high: int) -> int:
@@ -188,14 +192,7 @@ class Array:
                 self.count -= len(values)
                 values = {}
             else:
-                values = self._get_slice_for_write(slice_number) or {}
-                first = slice_number << SLICE_BITS
-                indexes = range(max(low, first), min(high + 1, first + (1 << SLICE_BITS)))
-                is_narrow = len(indexes) < len(values)
-                to_delete = list(filter(values.__contains__, indexes) if is_narrow else filter(indexes.__contains__, values))
-                self.count -= len(to_delete)
-                for index in to_delete:
-                    del values[index]
+                values = self._delete_from_slice(slice_number, low, high)
             if not values:
                 del self._slices[slice_number]
         if slice_numbers:
@@ -206,6 +203,20 @@ class Array:
         if self.count < before and high + 1 >= self.length:
             self._update_length(self.length - 1)
         return before - self.count
+
+    def _delete_from_slice(self, slice_number: int, low: int, high: int) -> dict[int, bytes]:
+        """Remove the values at indexes `low` to `high` inclusive from one slice, and return the slice."""
+        values = self._get_slice_for_write(slice_number) or {}
+        count, first = len(values), slice_number << SLICE_BITS
+        start, stop = max(low, first), min(high + 1, first + (1 << SLICE_BITS))
+        if stop - start < count // 2:
+            for index in list(filter(values.__contains__, range(start, stop))):
+                del values[index]
+        else:
+            values = {index: value for index, value in values.items() if not start <= index < stop}
+            self._slices[slice_number] = values
+        self.count -= count - len(values)
+        return values
 
     # The cursor ---------------------------------------------------------------------------------------------------
 

@@ -5,9 +5,11 @@ Ranges include both ends. If `start` is greater than `end`, the range is travers
 
 from __future__ import annotations
 
+from array import array as packed_array
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import reduce
+from itertools import islice
 from operator import and_, or_, xor
 from typing import Any, cast
 
@@ -16,7 +18,7 @@ from hashslot.node.commands.arrays.commands import ACL, check_range_size, index_
 from hashslot.node.kernels.scalars import parse_int
 from hashslot.node.protocol.errors import SYNTAX, CommandError, arity_error
 from hashslot.node.protocol.registry import KEY_READ, Args, CommandGroup, Flag
-from hashslot.node.protocol.resp import Reply
+from hashslot.node.protocol.resp import Reply, build_array
 from hashslot.node.state.context import Context
 from hashslot.node.text.glob import compile_glob
 from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN, LongDouble, add_float, parse_float, to_sort_key
@@ -78,19 +80,28 @@ def arscan(ctx: Context, args: Args) -> Reply:
     elif len(args) != 4:
         raise arity_error("arscan")
     array = ctx.read_as(args[1], Array)
-    return [] if array is None else _collect_rows(array, start, end, limit)
+    return [] if array is None else _build_rows(*_collect(array, start, end, limit))
 
 
-def _collect_rows(array: Array, start: int, end: int, limit: int, accepts: Predicate | None = None) -> list[Reply]:
-    """Return the first `limit` values (0: all) from `start` to `end` as [index, value] rows, if `accepts` allows them."""
-    rows: list[Reply] = []
+def _collect(
+    array: Array, start: int, end: int, limit: int, accepts: Predicate | None = None
+) -> tuple[packed_array[int], list[bytes]]:
+    """Return the indexes and the values of the first `limit` elements (0: all) from `start` to `end` that are accepted."""
+    found = packed_array("Q")
+    texts: list[bytes] = []
     for indexes, values in array.iter_slices(start, end):
-        for index in indexes:
-            if accepts is None or accepts(values[index]):
-                rows.append([index if index <= LLONG_MAX else index_reply(index), values[index]])
-                if len(rows) == limit:
-                    return rows
-    return rows
+        accepted = indexes if accepts is None else (index for index in indexes if accepts(values[index]))
+        selected = list(islice(accepted, limit - len(found) if limit else None))
+        found.fromlist(selected)
+        texts += map(values.__getitem__, selected)
+        if limit and len(found) == limit:
+            break
+    return found, texts
+
+
+def _build_rows(indexes: packed_array[int], texts: list[bytes]) -> Reply:
+    """Return a reply with an [index, value] row for each of `texts`."""
+    return build_array(len(texts), lambda position: (index_reply(indexes[position]), texts[position]))
 
 
 # Searching ------------------------------------------------------------------------------------------------------------
@@ -222,8 +233,10 @@ def argrep(ctx: Context, args: Args) -> Reply:
         (0 if text == b"-" else last) if index is None else index for text, index in zip(args[2:4], ends, strict=True)
     ]
     accepts = search.predicates[0] if len(search.predicates) == 1 else search.is_match
-    rows = _collect_rows(array, start, end, search.limit, accepts)
-    return rows if search.with_values else [row[0] for row in rows]
+    indexes, texts = _collect(array, start, end, search.limit, accepts)
+    if search.with_values:
+        return _build_rows(indexes, texts)
+    return build_array(len(indexes), lambda position: index_reply(indexes[position]))
 
 
 # Aggregation ----------------------------------------------------------------------------------------------------------

@@ -6,6 +6,8 @@ puts all its keys in the slot of the sorted key.
 
 from __future__ import annotations
 
+from functools import partial
+
 from hashslot.cluster.slots import key_slot
 from hashslot.node.base.version import Releases, is_later
 from hashslot.node.commands.arguments import OptionReader
@@ -18,7 +20,7 @@ from hashslot.node.protocol.changes import NewRule
 from hashslot.node.protocol.errors import SYNTAX, WRONG_TYPE, CommandError
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag, KeySpec
 from hashslot.node.protocol.repeats import FREE_USES, RepeatCounter, check_repeated_bytes
-from hashslot.node.protocol.resp import Reply
+from hashslot.node.protocol.resp import Reply, build_array
 from hashslot.node.state.client import SlowPathFlags
 from hashslot.node.state.context import Context
 from hashslot.node.types.hash import Hash
@@ -33,6 +35,7 @@ _SPACES = b" \t\n\v\f\r"
 _SMALLEST_NORMAL = 2.2250738585072014e-308
 _RESULT_BYTES = 32
 """What any result of GET counts toward the limit on repeated data, so that short ones need not be counted one by one."""
+_STORED_AT_ONCE = 4096
 _NOT_NUMBERS = "ERR One or more scores can't be converted into double"
 _OPTION_ARITY = {b"LIMIT": 2, b"GET": 1, b"BY": 1, b"STORE": 1}
 
@@ -194,8 +197,8 @@ def _parse_weight(text: bytes) -> float:
     return number
 
 
-def _weigh_elements(ctx: Context, elements: ElementBuffer, by: bytes | None) -> ElementBuffer:
-    """Return `elements` with the numbers to sort by as their scores: their own values, or those that `by` names."""
+def _weigh_elements(ctx: Context, elements: ElementBuffer, by: bytes | None) -> None:
+    """Give `elements` the numbers to sort by as their scores: their own values, or those that `by` names."""
     weights = elements
     index: Int64
     if by is not None:
@@ -203,11 +206,10 @@ def _weigh_elements(ctx: Context, elements: ElementBuffer, by: bytes | None) -> 
         weights = create_buffer(LIST)
         for index in range(len(elements)):
             weights.append(pattern.find(ctx, elements.get(index)) or b"0", 1.0)
-    weighted = create_buffer(SCORED)
+    elements.add_scores()
     for index in range(len(elements)):
         weight: float = weights.parse_number(index)
-        weighted.copy_from(elements, index, weight if weight == weight else _parse_weight(weights.get(index)))
-    return weighted
+        elements.set_score(index, weight if weight == weight else _parse_weight(weights.get(index)))
 
 
 def _sort_by_texts(ctx: Context, elements: ElementBuffer, by: bytes, descending: bool) -> ElementBuffer:
@@ -239,42 +241,74 @@ def _select_elements(ctx: Context, value: List | Set | ZSet, options: _SortOptio
             elements = elements.sort(False, len(elements))  # The set's own order differs between a primary and its replicas.
         elements = _sort_by_texts(ctx, elements, options.by, options.descending)
     else:
-        elements = _weigh_elements(ctx, elements, options.by)
+        _weigh_elements(ctx, elements, options.by)
         elements = elements.sort(options.descending, stop)
         elements.layout = LIST
     return _slice_elements(elements, start, stop)
 
 
-def _run_sort(ctx: Context, key: bytes, options: _SortOptions) -> ElementBuffer | list[bytes | None]:
+def _run_sort(ctx: Context, key: bytes, options: _SortOptions) -> ElementBuffer:
     """Return the elements of the collection at `key`, sorted and limited as `options` specify.
 
-    With GET options, each element is replaced by the values that their patterns name (None if missing). STORE is left to
-    the caller.
+    With GET options, each element is replaced by the values that their patterns name (see `_get_values`). STORE is left
+    to the caller.
 
     Raises: CommandError if the key holds another type than a list, set or sorted set.
     """
     value = ctx.read(key)
     if value is None:
-        return []
+        return create_buffer(LIST)
     if not isinstance(value, (List, Set, ZSet)):
         raise CommandError(WRONG_TYPE)
     if isinstance(value, ZSet) and not value.skiplist:
         value.convert_to_skiplist()  # Redis converts it too, which OBJECT ENCODING shows.
         ctx.put(key, value)  # Reading a packed value returns a copy.
     elements = _select_elements(ctx, value, options)
-    if not options.gets:
-        return elements
-    if len(options.gets) > FREE_USES:
-        size = sum(map(len, elements.to_list())) + _RESULT_BYTES * len(elements)
-        check_repeated_bytes((len(options.gets) - FREE_USES) * size)
+    return _get_values(ctx, elements, options.gets) if options.gets else elements
+
+
+def _get_values(ctx: Context, elements: ElementBuffer, gets: list[bytes]) -> ElementBuffer:
+    """Return what the patterns `gets` name for each of `elements`.
+
+    A missing value is an empty string with the score 0. If none is missing, the result has no scores.
+    """
+    index: Int64
+    if len(gets) > FREE_USES:
+        size = 0
+        for index in range(len(elements)):
+            size += len(elements.get(index)) + _RESULT_BYTES
+        check_repeated_bytes((len(gets) - FREE_USES) * size)
     repeats = RepeatCounter()
-    patterns = [_Pattern(text, repeats) for text in options.gets]
-    results = []
+    patterns = [_Pattern(text, repeats) for text in gets]
+    values, is_complete = create_buffer(SCORED), True
     for index in range(len(elements)):
         element = elements.get(index)
         for pattern in patterns:
-            results.append(pattern.find(ctx, element))
-    return results
+            found = pattern.find(ctx, element)
+            is_complete = is_complete and found is not None
+            values.append(found or b"", 0.0 if found is None else 1.0)
+    if is_complete:
+        values.layout = LIST
+    return values
+
+
+def _get_result(results: ElementBuffer, index: int) -> bytes | None:
+    """Return the value at `index` of the `results` of `_get_values`, or None if it is missing."""
+    return results.get(index) if results.get_score(index) else None
+
+
+def _build_reply(results: ElementBuffer) -> Reply:
+    """Return the `results` of `_run_sort` as a reply."""
+    return results if results.layout == LIST else build_array(len(results), partial(_get_result, results))
+
+
+def _build_list(ctx: Context, results: ElementBuffer) -> List:
+    """Return a list of the `results` of `_run_sort`."""
+    stored = List()
+    for start in range(0, len(results), _STORED_AT_ONCE):
+        page = _slice_elements(results, start, min(start + _STORED_AT_ONCE, len(results)))
+        stored.push(page.to_list(), False, ctx.config)
+    return stored
 
 
 def _find_sort_keys(args: Args) -> list[int]:
@@ -320,12 +354,9 @@ def sort(ctx: Context, args: Args) -> Reply:
     results = _run_sort(ctx, args[1], options)
     target = options.store
     if target is None:
-        return results
+        return _build_reply(results)
     if len(results):
-        stored = List()
-        elements = results.to_list() if isinstance(results, ElementBuffer) else [text or b"" for text in results]
-        stored.push(elements, False, ctx.config)
-        ctx.set(target, stored)
+        ctx.set(target, _build_list(ctx, results))
         ctx.modified("sortstore", target)
         ctx.dirty += len(results) - 1
     elif ctx.delete(target):
@@ -347,4 +378,4 @@ def sort(ctx: Context, args: Args) -> Reply:
 )
 def sort_ro(ctx: Context, args: Args) -> Reply:
     """Handle SORT_RO: reply with the sorted elements as SORT does, but without accepting STORE."""
-    return _run_sort(ctx, args[1], _SortOptions(ctx, args, allow_store=False))
+    return _build_reply(_run_sort(ctx, args[1], _SortOptions(ctx, args, allow_store=False)))

@@ -5,7 +5,7 @@ from libc.stdint cimport int64_t
 from hashslot.node.kernels.streams cimport format_id, parse_plain_id
 from hashslot.node.state.context cimport Context
 from hashslot.node.types.streams.groups cimport Consumer, ConsumerGroup
-from hashslot.node.types.streams.stream cimport Stream
+from hashslot.node.types.streams.stream cimport EntryRange, Stream
 
 cdef object EncodedArray
 

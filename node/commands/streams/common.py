@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from hashslot.node.kernels.streams import format_id, parse_plain_id
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import Args
-from hashslot.node.protocol.resp import EncodedArray
+from hashslot.node.protocol.resp import EncodedArray, EncodedReply, LazyArray, Reply
 from hashslot.node.state.context import Context
 from hashslot.node.types.streams.groups import NEVER, Consumer, ConsumerGroup
 from hashslot.node.types.streams.ids import ID_MAX, SEQUENCE_MASK, parse_id
 from hashslot.node.types.streams.pending_entries import Delivery
-from hashslot.node.types.streams.stream import Stream
+from hashslot.node.types.streams.stream import EntryRange, Stream
 
 INVALID_ID = "ERR Invalid stream ID specified as stream command argument"
+_EAGER_PARTS_MAX = 8
 
 
 def parse_stream_id(text: bytes, missing_sequence: int = 0) -> int:
@@ -81,12 +84,21 @@ def format_name(text: bytes) -> str:
     return text.partition(b"\0")[0].decode("utf-8", "surrogateescape")
 
 
-def encode_range(stream: Stream, low: int, high: int, count: int, reverse: bool) -> EncodedArray:
+def encode_range(stream: Stream, low: int, high: int, count: int, reverse: bool) -> Reply:
     """Encode the entries of `stream` with IDs from `low` to `high`, inclusive, as a RESP array.
 
     It holds at most `count` entries (0: all), oldest first, or newest first if `reverse` is set.
     """
-    return EncodedArray(b"".join(stream.encode_range(low, high, count, reverse)))
+    entries: EntryRange = stream.find_range(low, high, count, reverse)
+    if len(entries.parts) <= _EAGER_PARTS_MAX:
+        return EncodedArray(entries.encode())
+    stream.protect_nodes()
+    return LazyArray(entries.count, len(entries.parts), partial(_encode_part, entries))
+
+
+def _encode_part(entries: EntryRange, index: int) -> EncodedReply:
+    """Return the part at `index` of `entries` as a part of a `LazyArray`."""
+    return EncodedReply(entries.encode_part(index))
 
 
 def lookup_group(ctx: Context, key: bytes, name: bytes) -> tuple[Stream, ConsumerGroup] | None:

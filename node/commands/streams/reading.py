@@ -256,9 +256,7 @@ def _limit_count(request: StreamReadRequest, stream: Stream, low: int, count: in
     return count if request.limit is None else request.limit.admit_range(stream, low, count)
 
 
-def _read_for_group(
-    ctx: Context, request: StreamReadRequest, key: bytes, after_id: int
-) -> EncodedArray | list[Reply] | None:
+def _read_for_group(ctx: Context, request: StreamReadRequest, key: bytes, after_id: int) -> Reply:
     """Deliver entries of the stream at `key` to the consumer of an XREADGROUP `request`, and return them.
 
     If `after_id` is `UNDELIVERED_ID` (the ID ">"), they are the group's new entries, and None means that there is

@@ -173,7 +173,7 @@ cdef extern from "store/elements.h":
     enum: LAYOUT_LIST, LAYOUT_SET, LAYOUT_MAP, LAYOUT_PAIRS, LAYOUT_SCORED
     ctypedef struct Elements:
         double *scores
-        size_t count, longest
+        size_t count, count_capacity, longest
         int layout
     Elements *as_elements(object buffer) except NULL
     Slice elements_get(const Elements *elements, size_t index)

@@ -48,12 +48,12 @@ static bool encode_buffer(Call *call, PyObject *buffer) {
 }
 
 static bool encode_lazy_array(Call *call, PyObject *array, PyObject *encode, int depth) {
-    int64_t count = attr_get_int(array, &LAZY_ARRAY_CLASS, LAZY_ARRAY_COUNT);
-    bool is_written = reply_array(call, count);
-    for (long long i = 0; i < count && is_written; i++) {
-        PyObject *element = PyObject_CallFunction(attr_get(array, &LAZY_ARRAY_CLASS, LAZY_ARRAY_GET_ELEMENT), "L", i);
-        is_written = element && encode_value(call, element, encode, depth + 1);
-        Py_XDECREF(element);
+    int64_t part_count = attr_get_int(array, &LAZY_ARRAY_CLASS, LAZY_ARRAY_PART_COUNT);
+    bool is_written = reply_array(call, attr_get_int(array, &LAZY_ARRAY_CLASS, LAZY_ARRAY_COUNT));
+    for (long long i = 0; i < part_count && is_written; i++) {
+        PyObject *part = PyObject_CallFunction(attr_get(array, &LAZY_ARRAY_CLASS, LAZY_ARRAY_GET_PART), "L", i);
+        is_written = part && encode_value(call, part, encode, depth + 1);
+        Py_XDECREF(part);
     }
     return is_written;
 }

@@ -17,18 +17,26 @@ static bool reallocate(void *pointer, size_t size) {
 
 static size_t enlarge(size_t capacity) { return capacity * (capacity < GROWTH_DOUBLES_FROM ? 4 : 2); }
 
+static bool resize_text(Elements *elements, size_t capacity) {
+    if (!reallocate(&elements->text, capacity)) return false;
+    elements->text_capacity = capacity;
+    return true;
+}
+
+static bool resize_count(Elements *elements, size_t capacity) {
+    if (!reallocate(&elements->ends, capacity * sizeof(size_t))) return false;
+    if (elements->layout == LAYOUT_SCORED && !reallocate(&elements->scores, capacity * sizeof(double))) return false;
+    elements->count_capacity = capacity;
+    return true;
+}
+
 bool elements_grow(Elements *elements, size_t size) {
     if (!elements->text || elements->text_capacity - elements->text_size < size) {
-        size_t capacity = Py_MAX(Py_MAX(FIRST_TEXT_SIZE, enlarge(elements->text_capacity)), elements->text_size + size);
-        if (!reallocate(&elements->text, capacity)) return false;
-        elements->text_capacity = capacity;
+        size_t capacity = Py_MAX(FIRST_TEXT_SIZE, enlarge(elements->text_capacity));
+        if (!resize_text(elements, Py_MAX(capacity, elements->text_size + size))) return false;
     }
-    if (elements->count < elements->count_capacity) return true;
-    size_t count = Py_MAX(FIRST_COUNT, enlarge(elements->count));
-    if (!reallocate(&elements->ends, count * sizeof(size_t))) return false;
-    if (elements->layout == LAYOUT_SCORED && !reallocate(&elements->scores, count * sizeof(double))) return false;
-    elements->count_capacity = count;
-    return true;
+    return elements->count < elements->count_capacity
+           || resize_count(elements, Py_MAX(FIRST_COUNT, enlarge(elements->count)));
 }
 
 void elements_free(Elements *elements) {
@@ -40,9 +48,9 @@ void elements_free(Elements *elements) {
 /* Sorting --------------------------------------------------------------------------------------------------------------- */
 
 /* Most comparisons need only `key`, which orders like the score, or without scores like the first eight bytes. */
-typedef struct {
+typedef struct __attribute__((packed, aligned(4))) {
     uint64_t key;
-    size_t index;
+    uint32_t index;
 } SortItem;
 
 typedef struct {
@@ -85,15 +93,20 @@ static void sort_items(const SortOrder *order, SortItem *items, size_t count, So
 bool elements_sort(const Elements *source, Elements *result, bool descending, size_t limit) {
     size_t count = source->count;
     if (!count || !limit) return true;
+    if (count > UINT32_MAX) return PyErr_NoMemory();
     SortItem *items = NULL;
     if (!reallocate(&items, (count + count / 2) * sizeof *items)) return false;
     for (size_t i = 0; i < count; i++)
-        items[i] = (SortItem){descending ? ~make_sort_key(source, i) : make_sort_key(source, i), i};
+        items[i] = (SortItem){descending ? ~make_sort_key(source, i) : make_sort_key(source, i), (uint32_t)i};
     sort_items(&(SortOrder){source, descending, limit}, items, count, items + count);
-    bool is_complete = true;
-    for (size_t i = 0; i < Py_MIN(count, limit) && is_complete; i++)
-        is_complete =
-            elements_append(result, elements_get(source, items[i].index), elements_get_score(source, items[i].index));
-    PyMem_Free(items);
+    /* Only the indexes are still needed, so most of the memory can be returned before the result grows. */
+    count = Py_MIN(count, limit);
+    uint32_t *indexes = (uint32_t *)(void *)items;
+    for (size_t i = 0; i < count; i++) memmove(indexes + i, &items[i].index, sizeof *indexes);
+    bool is_complete = reallocate(&indexes, count * sizeof *indexes) && resize_count(result, count)
+                       && resize_text(result, count == source->count ? source->text_size + 1 : FIRST_TEXT_SIZE);
+    for (size_t i = 0; i < count && is_complete; i++)
+        is_complete = elements_append(result, elements_get(source, indexes[i]), elements_get_score(source, indexes[i]));
+    PyMem_Free(indexes);
     return is_complete;
 }

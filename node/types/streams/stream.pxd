@@ -32,6 +32,17 @@ cdef class StreamNode:
     cdef bytes encode(self, Py_ssize_t start, Py_ssize_t stop, bint reverse)
 
 @cython.final
+@cython.freelist(2)
+cdef class EntryRange:
+    cdef bint _reverse
+    cdef readonly int64_t count
+    cdef readonly list parts
+
+    cpdef bytes encode_part(self, Py_ssize_t index)
+    @cython.locals(index=Py_ssize_t, pieces=list)
+    cpdef bytes encode(self)
+
+@cython.final
 cdef class Stream:
     cdef public object entries_added, first_id, last_id, max_deleted_id, producers
     cdef public dict groups
@@ -64,8 +75,8 @@ cdef class Stream:
     cpdef first_valid_id(self)
     cpdef last_valid_id(self)
     cdef bint has_entries_after(self, entry_id) except -1
-    @cython.locals(pieces=list, start=Py_ssize_t, stop=Py_ssize_t, position=Py_ssize_t, is_last=bint)
-    cpdef list encode_range(self, low, high, int64_t count, bint reverse)
+    @cython.locals(start=Py_ssize_t, stop=Py_ssize_t, position=Py_ssize_t, is_last=bint)
+    cpdef EntryRange find_range(self, low, high, int64_t count, bint reverse)
     @cython.locals(index=Py_ssize_t)
     cpdef bytes encode_entry(self, entry_id)
     cpdef list list_ids(self, low, int64_t count)

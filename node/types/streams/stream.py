@@ -163,6 +163,34 @@ class StreamNode:
 _REMOVED_NODE = StreamNode(0, b"", bytearray(), bytearray())
 
 
+class EntryRange:
+    """Consecutive entries of a stream. It is valid until the stream changes, or for good after `Stream.protect_nodes`.
+
+    Attributes:
+        count: the number of live entries.
+        parts: each a node, and the indexes in it at which the part starts and stops.
+    """
+
+    __slots__ = ("_reverse", "count", "parts")
+
+    def __init__(self, reverse: bool) -> None:
+        self._reverse, self.count = reverse, 0
+        self.parts: list[tuple[StreamNode, int, int]] = []
+
+    def encode_part(self, index: int) -> bytes:
+        """Return the live entries of the part at `index` in RESP."""
+        node: StreamNode
+        node, start, stop = self.parts[index]
+        return node.encode(start, stop, self._reverse)
+
+    def encode(self) -> bytes:
+        """Return all live entries as a RESP array."""
+        pieces = [b"*%d\r\n" % self.count]
+        for index in range(len(self.parts)):
+            pieces.append(self.encode_part(index))
+        return b"".join(pieces)
+
+
 class Stream:
     """The value of a stream key, which may be empty.
 
@@ -235,9 +263,13 @@ class Stream:
         return self._nodes[self._start :]
 
     def share_nodes(self) -> list[StreamNode]:
-        """Return the stream's nodes (listpacks of entries) as a snapshot. Later writes copy a node before they modify it."""
-        self._generation += 1
+        """Return the stream's nodes (listpacks of entries) as a snapshot."""
+        self.protect_nodes()
         return self.nodes()
+
+    def protect_nodes(self) -> None:
+        """Keep the present nodes as they are: later writes copy a node before they modify it."""
+        self._generation += 1
 
     def get_node(self, position: int) -> StreamNode:
         """Return the node at `position`, where 0 is the oldest."""
@@ -512,12 +544,9 @@ class Stream:
         """Return whether the stream has an entry with this ID that has not been deleted."""
         return self._find_entry(self._find_node(entry_id), entry_id) >= 0
 
-    def encode_range(self, low: int, high: int, count: int, reverse: bool) -> list[bytes]:
-        """Return the pieces of a RESP array of the entries with IDs from `low` to `high` inclusive.
-
-        It has at most `count` entries (0 for all): oldest first, or newest first if `reverse`.
-        """
-        pieces = [b""]
+    def find_range(self, low: int, high: int, count: int, reverse: bool) -> EntryRange:
+        """Return at most `count` entries (0 for all) with IDs from `low` to `high` inclusive, newest first if `reverse`."""
+        found: EntryRange = EntryRange(reverse)
         wanted: Int64 = 0 if low > high else count or self.length
         missing: Int64 = wanted
         position = self._find_node(high if reverse else low)
@@ -530,7 +559,7 @@ class Stream:
             while missing and start < stop:
                 size: Int64 = min(missing, stop - start)
                 first: Int64 = stop - size if reverse else start
-                pieces.append(node.encode(first, first + size, reverse))
+                found.parts.append((node, first, first + size))
                 missing -= node.count_live(first, first + size)
                 if reverse:
                     stop -= size
@@ -539,8 +568,8 @@ class Stream:
             if is_last:
                 break
             position += -1 if reverse else 1
-        pieces[0] = b"*%d\r\n" % (wanted - missing)
-        return pieces
+        found.count = wanted - missing
+        return found
 
     def encode_entry(self, entry_id: int) -> bytes | None:
         """Return the entry `entry_id` in RESP, or None if there is no such entry."""

@@ -11,11 +11,12 @@ cpdef ElementBuffer sample_elements(ElementBuffer source, int64_t count, random)
 
 @cython.final
 cdef class IndexDrawer:
-    cdef int64_t _drawn, _size
-    cdef dict _moved
-    cdef object _random
+    cdef int64_t _size, _step
+    cdef set _drawn
+    cdef object _random, _shifts
 
     cpdef Py_ssize_t draw(self) except -1
+    cdef Py_ssize_t _shuffle_next(self, shifts) except -1
 
 cdef class RandomSampling:
     cdef public object _sampling_index

@@ -7,6 +7,7 @@ collection that is never sampled pays only one check per change.
 
 from __future__ import annotations
 
+from array import array
 from collections.abc import Iterable
 from typing import Any
 
@@ -28,23 +29,43 @@ def draw_index(size: int, random: RandomSource) -> int:
 
 
 class IndexDrawer:
-    """Draws random indexes below `size` for a sample of `count`. Distinct ones come from a lazy shuffle."""
+    """Draws random indexes below `size` for a sample of `count`.
 
-    __slots__ = ("_drawn", "_moved", "_random", "_size")
+    A small sample of distinct indexes draws again after a repeat. A large one shuffles all indexes, step by step.
+    """
+
+    __slots__ = ("_drawn", "_random", "_shifts", "_size", "_step")
 
     def __init__(self, size: int, count: int, random: RandomSource) -> None:
-        self._size, self._random, self._drawn = size, random, 0
-        self._moved: dict[int, int] | None = None if count < 0 else {}
+        self._size, self._random, self._step = size, random, 0
+        self._drawn: set[int] | None = None
+        self._shifts: array[int] | None = None
+        """For each position of the shuffle, its index minus the position."""
+        if count > 1 and count > size // 4:
+            self._shifts = array("q", bytes(8 * size))
+        elif count > 1:
+            self._drawn = set()
 
     def draw(self) -> int:
         """Return the next index."""
-        if self._moved is None:
-            return draw_index(self._size, self._random)
-        position = self._drawn + draw_index(self._size - self._drawn, self._random)
-        index = self._moved.get(position, position)
-        self._moved[position] = self._moved.get(self._drawn, self._drawn)
-        self._drawn += 1
+        if self._shifts is not None:
+            return self._shuffle_next(self._shifts)
+        index = draw_index(self._size, self._random)
+        if self._drawn is not None:
+            while index in self._drawn:
+                index = draw_index(self._size, self._random)
+            self._drawn.add(index)
         return index
+
+    def _shuffle_next(self, shifts: array[int]) -> int:
+        """Take one step of a Fisher-Yates shuffle, and return the index that it has chosen."""
+        step: Int64 = self._step
+        position: Int64 = step + draw_index(self._size - step, self._random)
+        chosen_shift: Int64 = shifts[position]
+        first_shift: Int64 = shifts[step]
+        shifts[position] = step + first_shift - position
+        self._step += 1
+        return position + chosen_shift
 
 
 def is_small_sample(count: int, size: int) -> bool:

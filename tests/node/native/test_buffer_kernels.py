@@ -65,6 +65,8 @@ def test_filling_examining_and_sorting(layout):
                 found.append(repr(buffer.look_up(index, {b"a": None, b"0": 2.5})))
             ordered = buffer.sort(descending, limit)
             scores = [ordered.get_score(index) for index in range(len(ordered))]
+            distinct.add_scores()
+            distinct.append(b"last", 2.5)
             results.append((describe(buffer), describe(distinct), found, ordered.to_list(), scores))
         assert results[0] == results[1], additions
 

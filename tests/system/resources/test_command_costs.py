@@ -28,14 +28,11 @@ MEMORY_FACTOR = 1.35
 """By docs/memory.md, a node needs this many times what counts toward `maxmemory`, plus 90 MB."""
 SPARE_BYTES_PER_ELEMENT = 45
 """The program leaves 45 of those 90 MB, which must be enough for values of a million elements."""
-BYTES_PER_ARGUMENT = 200
+BYTES_PER_ARGUMENT = 120
 """What docs/memory.md allows for each argument of a running request."""
 
 KNOWN_SLOW = {"move"}
 """It writes to a second database, which needs the node."""
-KNOWN_EXCESS = {"arscan", "hrandfield", "sort", "xrange", "xread", "xreadgroup", "xrevrange", "zrandmember", "zunion"}
-KNOWN_EXCESS_BYTES_PER_ELEMENT = 100
-"""These commands exceed the rule when they read a whole value, by as much as docs/memory.md states."""
 
 
 @pytest.fixture
@@ -97,8 +94,6 @@ def find_memory_excess(server: ServerProcess, session: RowSession, run: RowRun) 
     counted = max(used, read_used_bytes()) + sum(map(len, requests)) + count_reply_bytes(replies)
     limit = MEMORY_FACTOR * counted - used + SPARE_BYTES_PER_ELEMENT * run.size
     limit += BYTES_PER_ARGUMENT * max(map(len, run.list_requests()))
-    if any(command.name in KNOWN_EXCESS for command in run.row.commands):
-        limit += KNOWN_EXCESS_BYTES_PER_ELEMENT * run.size
     text = f"{run.row.text}: {growth / 1e6:.1f} MB more, of {limit / 1e6:.1f} MB allowed"
     print(text)
     return text if growth > limit else ""

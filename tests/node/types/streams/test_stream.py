@@ -29,7 +29,7 @@ from hashslot.node.types.streams.pending_entries import (
     iter_pending_ids,
 )
 from hashslot.node.types.streams.radix import RadixNodeCounter
-from hashslot.node.types.streams.stream import Stream, StreamNode
+from hashslot.node.types.streams.stream import EntryRange, Stream, StreamNode
 from tests.support.generators import rdb_samples as samples
 from tests.support.harness import Harness
 from tests.support.oracle.streams import stream_to_python
@@ -71,12 +71,22 @@ def make_rich_stream() -> Stream:
     return stream
 
 
-def read_ids(pieces: list[bytes]) -> list[int | None]:
+def read_ids(found: EntryRange) -> list[int | None]:
     reader = hiredis.Reader()
-    reader.feed(b"".join(pieces))
+    reader.feed(found.encode())
     entries = reader.gets()
     assert not reader.has_data()
     return [parse_id(text) for text, _ in entries]
+
+
+def test_long_reply_is_not_changed_by_later_commands_of_its_transaction() -> None:
+    redis = Harness(settings={"stream-node-max-entries": "3"})
+    for number in range(1, 61):
+        redis.run("XADD", "s", number, "f", number)
+    expected = redis.wire("XRANGE", "s", "-", "+")
+    for request in ("MULTI", "XRANGE s - +", "XDEL s 5 31", "XTRIM s MAXLEN 20", "XADD s 99 f v"):
+        redis.run(*request.split())
+    assert expected.startswith(b"*60\r\n") and redis.wire("EXEC").startswith(b"*4\r\n" + expected)
 
 
 # IDs ------------------------------------------------------------------------------------------------------------------
@@ -163,8 +173,8 @@ def test_stream_behaves_like_a_sorted_list(entries_max: int, steps: list[tuple[s
     for low, high, count in ((0, ID_MAX, 0), (0, ID_MAX, 3), (ms(5), ms(30), 0), (ms(5), ms(30), 2), (1, 0, 0)):
         wanted = [number for number in model if low <= number <= high]
         assert stream.list_ids(low, count) == [number for number in model if low <= number][: count or None]
-        assert read_ids(stream.encode_range(low, high, count, False)) == wanted[: count or None]
-        assert read_ids(stream.encode_range(low, high, count, True)) == wanted[::-1][: count or None]
+        assert read_ids(stream.find_range(low, high, count, False)) == wanted[: count or None]
+        assert read_ids(stream.find_range(low, high, count, True)) == wanted[::-1][: count or None]
     assert stream_to_python(stream.copy()) == stream_to_python(stream)
     assert all((number in stream) == (number in model) for number in range(0, ms(3), 1 << 62))
 
@@ -357,7 +367,7 @@ def exercise(stream: Stream) -> None:
     assert stream_to_python(again) == stream_to_python(stream)
     numbers = [number for number, _ in stream.entries()]
     assert numbers == sorted(set(numbers))
-    assert len(read_ids(stream.encode_range(0, ID_MAX, 0, True))) == stream.length
+    assert len(read_ids(stream.find_range(0, ID_MAX, 0, True))) == stream.length
     stream.count_radix_nodes()
     for number in numbers[::3]:
         assert stream.delete(number)
