@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from hashslot.node.binary.errors import PayloadError
 from hashslot.node.binary.primitives import MAX_STRING
-from hashslot.node.commands.arguments import parse_integer
+from hashslot.node.commands.arguments import OptionReader, parse_integer
 from hashslot.node.commands.common import build_save_options, get_expiry_delete_command, store_value
 from hashslot.node.engine.emulation import get_client_version
-from hashslot.node.kernels.scalars import to_upper
 from hashslot.node.keyspace.database import Value
 from hashslot.node.keyspace.dict_keyspace import NO_EXPIRY
+from hashslot.node.native.compiled_modules import Int64
 from hashslot.node.persistence.payload import (
     BAD_DATA,
     build_field_expiry_requests,
@@ -79,23 +79,53 @@ def restore(ctx: Context, args: Args) -> Reply:
     return _restore_key(ctx, args, ctx.version is not None and get_client_version(ctx) is not None)
 
 
+class _RestoreOptions:
+    """The parsed options of RESTORE. `idle_s` and `frequency` are None unless they are given."""
+
+    __slots__ = ("frequency", "idle_s", "is_absolute", "replaces")
+
+    def __init__(self, args: Args) -> None:
+        """Parse the options of the request `args`. Raises: CommandError for the first invalid one."""
+        self.replaces = self.is_absolute = False
+        self.idle_s: int | None = None
+        self.frequency: int | None = None
+        options = OptionReader(args, 4)
+        option: bytes
+        for option in options:
+            if option == b"ABSTTL":
+                self.is_absolute = True
+            elif option == b"REPLACE":
+                self.replaces = True
+            elif option == b"IDLETIME" and self.frequency is None:
+                self.idle_s = options.next_integer()
+                if self.idle_s < 0:
+                    raise CommandError("ERR Invalid IDLETIME value, must be >= 0")
+            elif option == b"FREQ" and self.idle_s is None:
+                self.frequency = options.next_integer()
+                if not 0 <= self.frequency <= 255:
+                    raise CommandError("ERR Invalid FREQ value, must be >= 0 and <= 255")
+            else:
+                raise CommandError(errors.SYNTAX)
+
+
 def _restore_key(ctx: Context, args: Args, is_emulated: bool) -> Reply:
     """Run the RESTORE request `args`. If `is_emulated`, accept only a value that the emulated server can hold."""
     key = args[1]
-    replaces, is_absolute, idle, frequency = _parse_restore_options(args)
+    options: _RestoreOptions = _RestoreOptions(args)
     overwritten = ctx.peek(key)
-    if not replaces and overwritten is not None:
+    if not options.replaces and overwritten is not None:
         raise CommandError(errors.BUSY_KEY)
-    ttl_ms: int = parse_integer(args[2])
+    ttl_ms: Int64 = parse_integer(args[2])
     if ttl_ms < 0:
         raise CommandError("ERR Invalid TTL value, must be >= 0")
-    expiry_ms = ttl_ms if is_absolute or not ttl_ms else ttl_ms + ctx.now_ms
-    if expiry_ms > LLONG_MAX:
+    is_absolute = options.is_absolute or ttl_ms == 0
+    if not is_absolute and ttl_ms > LLONG_MAX - ctx.now_ms:
         raise CommandError("ERR invalid expire time in 'restore' command")
+    expiry_ms: Int64 = ttl_ms if is_absolute else ttl_ms + ctx.now_ms
     value = _decode_payload(ctx, args[3])
     if is_emulated:
         _check_emulated_type(ctx, value)
-    replaced = replaces and ctx.delete(key)
+    replaced = options.replaces and ctx.delete(key)
     if expiry_ms and ctx.is_already_expired(expiry_ms):
         if replaced:
             ctx.modified("del", key)
@@ -106,13 +136,14 @@ def _restore_key(ctx: Context, args: Args, is_emulated: bool) -> Reply:
     else:
         store_value(ctx, key, value, expiry_ms or None)
         get_encoding(value, ctx.config)  # This chooses the encoding, which must not depend on later changes of the limits.
-    if idle is not None or frequency is not None:
-        ctx.node.key_access.restore_access(ctx.database, key, None if idle is None else idle * 1000, frequency)
+    if options.idle_s is not None or options.frequency is not None:
+        idle_ms = None if options.idle_s is None else options.idle_s * 1000
+        ctx.node.key_access.restore_access(ctx.database, key, idle_ms, options.frequency)
     ctx.modified("restore", key)
     if overwritten is not None:
         ctx.notify_overwritten(key, overwritten, value)
     if ctx.is_propagating:
-        _propagate_restore(ctx, args, value, expiry_ms, is_absolute or not expiry_ms)
+        _propagate_restore(ctx, args, value, expiry_ms, is_absolute)
     return OK
 
 
@@ -156,34 +187,6 @@ def _propagate_restore(ctx: Context, args: Args, value: Value, expiry_ms: int, a
         ctx.propagate(b"RESTORE", args[1], expiry_ms, payload, *args[4:], b"ABSTTL")
     for request in build_field_expiry_requests(args[1], value):
         ctx.propagate(*request)
-
-
-def _parse_restore_options(args: Args) -> tuple[bool, bool, int | None, int | None]:
-    """Return whether the RESTORE request `args` has REPLACE and ABSTTL, and its IDLETIME and FREQ."""
-    replaces = is_absolute = False
-    idle: int | None = None
-    frequency: int | None = None
-    index = 4
-    while index < len(args):
-        option = to_upper(args[index])
-        if option == b"REPLACE":
-            replaces = True
-        elif option == b"ABSTTL":
-            is_absolute = True
-        elif option == b"IDLETIME" and index + 1 < len(args) and frequency is None:
-            index += 1
-            idle = parse_integer(args[index])
-            if idle < 0:
-                raise CommandError("ERR Invalid IDLETIME value, must be >= 0")
-        elif option == b"FREQ" and index + 1 < len(args) and idle is None:
-            index += 1
-            frequency = parse_integer(args[index])
-            if not 0 <= frequency <= 255:
-                raise CommandError("ERR Invalid FREQ value, must be >= 0 and <= 255")
-        else:
-            raise CommandError(errors.SYNTAX)
-        index += 1
-    return replaces, is_absolute, idle, frequency
 
 
 @server_group.command(
