@@ -16,7 +16,7 @@ cdef class _RestoreOptions:
     cdef bint is_absolute, replaces
     cdef object frequency, idle_s
 
-@cython.locals(is_absolute=bint, replaced=bint)
+@cython.locals(options=_RestoreOptions, is_absolute=bint, replaced=bint)
 cdef _restore_key(Context ctx, list args, bint is_emulated)
 cdef _decode_payload(Context ctx, bytes payload)
 cdef _propagate_restore(Context ctx, list args, value, int64_t expiry_ms, bint absolute)

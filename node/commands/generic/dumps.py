@@ -111,7 +111,7 @@ class _RestoreOptions:
 def _restore_key(ctx: Context, args: Args, is_emulated: bool) -> Reply:
     """Run the RESTORE request `args`. If `is_emulated`, accept only a value that the emulated server can hold."""
     key = args[1]
-    options: _RestoreOptions = _RestoreOptions(args)
+    options = _RestoreOptions(args)
     overwritten = ctx.peek(key)
     if not options.replaces and overwritten is not None:
         raise CommandError(errors.BUSY_KEY)
