@@ -715,6 +715,8 @@ class Executor:
         if is_paused and not node.fault_injection.is_exempt_from_partition(command, args):
             if node.pause.allows_redirects:
                 self._redirect_early(client, command, args, slow_path_flags)
+            if node.pause.should_refuse(client, command, flags):
+                raise CommandError(errors.FAILOVER_OVERDUE)
             raise Postponed(args)
         if slow_path_flags & _FAULT_INJECTION:
             node.fault_injection.inject_fault(client, command, args)

@@ -2,7 +2,7 @@
 
 redis-py repeats a request after 5 s without a reply. A primary that is partitioned, or whose disk has stalled, would run
 each attempt, and might commit them all later. So new writes wait once a commit is `LATE_NS` old. At `OVERDUE_NS`, the writes
-that have run get UNCOMMITTED, and all others are refused until that commit has come. The writes that a manual failover
+that have run get UNCOMMITTED, and all others are refused until that commit has come. The requests that a manual failover
 holds back are refused at the same age, because that pause can last for longer than a client waits.
 """
 

@@ -592,5 +592,5 @@ class PrimarySide(PrimarySideFields):
         )
         synchronous = self._replication.synchronous
         if synchronous is not None:
-            too_few = too_few or synchronous.has_too_few_replicas or bool(synchronous.overdue_error)
+            too_few = too_few or synchronous.has_too_few_replicas or synchronous.is_commit_overdue
         self._core.flags.set(SlowPathFlags.TOO_FEW_REPLICAS, too_few)

@@ -518,8 +518,8 @@ class Replication(ReplicationFields):
     @property
     def too_few_replicas_error(self) -> str:
         """The error for a write in the state TOO_FEW_REPLICAS. CLUSTERDOWN makes a client look for a new primary."""
-        overdue_error = "" if self.synchronous is None else self.synchronous.overdue_error
-        return overdue_error or errors.NO_REPLICAS
+        is_overdue = self.synchronous is not None and self.synchronous.is_commit_overdue
+        return errors.COMMIT_OVERDUE if is_overdue else errors.NO_REPLICAS
 
     def find_shared_offset(self, replid: bytes) -> int:
         """Return the offset up to which this node's stream is known to equal the one with the replication ID `replid`."""

@@ -16,7 +16,6 @@ from hashslot.cluster.synchronous import commits, in_sync_set, sync_queries, syn
 from hashslot.gossip.sync_status import SyncStage
 from hashslot.node.base.logs import log
 from hashslot.node.native.shared_fields import SynchronousFields
-from hashslot.node.protocol import errors
 from hashslot.node.replication.connected_replica import ReplicaPhase
 from hashslot.node.replication.late_commits import OVERDUE_NS, CommitStage, LateCommits
 from hashslot.node.state.client import SlowPathFlags
@@ -91,15 +90,16 @@ class SynchronousReplication(SynchronousFields):
         has_aof_error = bool(self._core.flags.mask & SlowPathFlags.AOF_FAILED)
         if cluster.sync.is_in_use and has_aof_error != cluster.has_aof_error:
             self._core.io.run_cluster(partial(cluster.set_aof_error, has_aof_error))
-        late_commits = self.late_commits
-        before = late_commits.stage, late_commits.is_failover_overdue
-        late_commits.tick(
+        stage, pause = self.late_commits.stage, self._core.pause
+        self.late_commits.tick(
             self._held.read_clock_ns(),
             is_primary=not self._replication.is_replica,
-            is_failing_over=self._core.pause.failover_until_ms > 0,
+            is_failing_over=pause.failover_until_ms > 0,
         )
-        if (late_commits.stage, late_commits.is_failover_overdue) != before:
-            self._apply_commit_stage(late_commits.stage)
+        if self.late_commits.stage is not stage:
+            self._apply_commit_stage(self.late_commits.stage)
+        if self.late_commits.is_failover_overdue:
+            pause.on_failover_overdue()
 
     @property
     def is_commit_late(self) -> bool:
@@ -107,11 +107,9 @@ class SynchronousReplication(SynchronousFields):
         return self.late_commits.stage is not CommitStage.PROMPT
 
     @property
-    def overdue_error(self) -> str:
-        """The error with which this primary refuses writes that have waited for too long, or "" if it does not."""
-        if self.late_commits.stage is CommitStage.OVERDUE and not self.has_too_few_replicas:
-            return errors.COMMIT_OVERDUE
-        return errors.FAILOVER_OVERDUE if self.late_commits.is_failover_overdue else ""
+    def is_commit_overdue(self) -> bool:
+        """Whether this primary refuses writes, because its in-sync set has yet to confirm an earlier one."""
+        return self.late_commits.stage is CommitStage.OVERDUE and not self.has_too_few_replicas
 
     def _apply_commit_stage(self, stage: CommitStage) -> None:
         """Let writes run, wait or fail, as `stage` says."""

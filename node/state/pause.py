@@ -51,7 +51,7 @@ class Pauses:
         self._ends_ms: dict[PausePurpose, int] = {}
         self.admitted_client_id = 0
         self.only_writes = False
-        self._is_successor_known = False
+        self._is_successor_known = self._is_failover_overdue = False
 
     @property
     def is_active(self) -> bool:
@@ -129,6 +129,12 @@ class Pauses:
         self._is_successor_known = False
         self._set_end(PausePurpose.FAILOVER, until_ms)
 
+    def on_failover_overdue(self) -> None:
+        """Refuse the requests that the failover's pause holds, until it ends (`replication/late_commits.py`)."""
+        if not self._is_failover_overdue:
+            self._is_failover_overdue = True
+            self._on_resumed()
+
     def redirect_to_successor(self) -> None:
         """Retry the requests that a failover has paused, so that those with keys are redirected. The others wait on."""
         self._is_successor_known = True
@@ -171,6 +177,8 @@ class Pauses:
             self._ends_ms[purpose] = end_ms
         else:
             self._ends_ms.pop(purpose, None)
+            if purpose is PausePurpose.FAILOVER:
+                self._is_failover_overdue = False
         self._flags.set(SlowPathFlags.PAUSED, self.is_active)
         (self._on_paused if end_ms else self._on_resumed)()
 
@@ -186,6 +194,10 @@ class Pauses:
         if self.admitted_client_id:
             return client.id != self.admitted_client_id
         return command.name not in _NEVER_PAUSED and (bool(flags & _WRITES) or self.holds_request(client, command, flags))
+
+    def should_refuse(self, client: Client, command: Command, flags: int) -> bool:
+        """Return whether a request that `should_postpone` must fail instead, because its client would soon repeat it."""
+        return self._is_failover_overdue and not self.admitted_client_id and not self.holds_request(client, command, flags)
 
     def holds_request(self, client: Client, command: Command, flags: int) -> bool:
         """Return whether CLIENT PAUSE makes this `command` of `client` wait. Other kinds of pause are ignored.

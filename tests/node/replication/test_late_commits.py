@@ -86,15 +86,22 @@ def stall_manual_failover(shards):
     shards.until(lambda: shards.nodes[ME].node.pause.failover_until_ms > 0)
 
 
-def test_write_is_refused_in_time_while_a_manual_failover_stalls(shards):
+@pytest.mark.parametrize(
+    "request_text", [f"INCR {KEY}", f"SPUBLISH {KEY} news", f"EVAL return(redis.call('incr',KEYS[1])) 1 {KEY}"]
+)
+def test_request_is_refused_in_time_while_a_manual_failover_stalls(shards, request_text):
     """Safety rule: see `test_writes_wait_and_then_fail_without_running_while_a_commit_is_late`."""
+    assert shards.pipeline(ME, f"XGROUP CREATE {QUEUE} g $ MKSTREAM") == [b"OK"]
+    worker = shards.send(ME, f"XREADGROUP GROUP g c BLOCK 0 STREAMS {QUEUE} >")
+    shards.advance(100)
     stall_manual_failover(shards)
-    client = shards.send(ME, f"INCR {KEY}")
+    client = shards.send(ME, request_text)
     shards.advance(REDIS_PY_TIMEOUT_MS - 500)
     assert client.replies[0].startswith("-CLUSTERDOWN A manual failover")
     shards.until(lambda: not shards.nodes[ME].node.pause.is_active, 3000)
     shards.advance(200)
     assert shards.time_request(ME, f"INCR {KEY}")[0] == 2
+    assert not worker.replies
 
 
 def test_pause_of_the_primary_itself_fails_no_write(shards):
