@@ -45,6 +45,7 @@ from hashslot.node.types.list_blocks import (
 from hashslot.node.types.list_splitting import insert_into_full_block
 
 _PACKED_MAX = 8192
+_PUSHED_AT_ONCE = 512
 _NO_BLOCKS: list[ListBlock] = []
 """The shared value of `blocks` while a list is packed. It is never modified."""
 
@@ -86,6 +87,20 @@ class List:
             result._convert_to_listpack()
         else:
             result.fill = -2
+        return result
+
+    @staticmethod
+    def from_buffer(elements: ElementBuffer, limits: ListLimits) -> List:
+        """Build a list as SORT does: by filling the nodes of a quicklist, which becomes a listpack if it has only one."""
+        result: List = List()
+        fill: Int64 = limits.list_max_listpack_size
+        result._unpack()
+        result.fill = fill
+        for start in range(0, len(elements), _PUSHED_AT_ONCE):
+            indexes = range(start, min(start + _PUSHED_AT_ONCE, len(elements)))
+            result.push([elements.get(index) for index in indexes], False, limits)
+        if len(result.blocks) == 1 and not exceeds_node_limit(fill, result.blocks[0].size, result.count):
+            result._convert_to_listpack()
         return result
 
     def __len__(self) -> int:

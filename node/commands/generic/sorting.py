@@ -35,7 +35,6 @@ _SPACES = b" \t\n\v\f\r"
 _SMALLEST_NORMAL = 2.2250738585072014e-308
 _RESULT_BYTES = 32
 """What any result of GET counts toward the limit on repeated data, so that short ones need not be counted one by one."""
-_STORED_AT_ONCE = 4096
 _NOT_NUMBERS = "ERR One or more scores can't be converted into double"
 _OPTION_ARITY = {b"LIMIT": 2, b"GET": 1, b"BY": 1, b"STORE": 1}
 
@@ -302,15 +301,6 @@ def _build_reply(results: ElementBuffer) -> Reply:
     return results if results.layout == LIST else build_array(len(results), partial(_get_result, results))
 
 
-def _build_list(ctx: Context, results: ElementBuffer) -> List:
-    """Return a list of the `results` of `_run_sort`."""
-    stored = List()
-    for start in range(0, len(results), _STORED_AT_ONCE):
-        page = _slice_elements(results, start, min(start + _STORED_AT_ONCE, len(results)))
-        stored.push(page.to_list(), False, ctx.config)
-    return stored
-
-
 def _find_sort_keys(args: Args) -> list[int]:
     """Return the argument indexes of SORT's keys: the sorted key and the destination of the last STORE option."""
     stored: list[int] = []
@@ -356,7 +346,7 @@ def sort(ctx: Context, args: Args) -> Reply:
     if target is None:
         return _build_reply(results)
     if len(results):
-        ctx.set(target, _build_list(ctx, results))
+        ctx.set(target, List.from_buffer(results, ctx.config))
         ctx.modified("sortstore", target)
         ctx.dirty += len(results) - 1
     elif ctx.delete(target):

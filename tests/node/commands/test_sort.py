@@ -91,3 +91,12 @@ def test_keys_in_a_cluster() -> None:
     redis.run("SET", "{a}w1", "x")
     assert redis.run("SORT", "{a}l", "GET", "{a}w*", "STORE", "{a}r") == 2
     assert redis.run("LRANGE", "{a}r", 0, -1) == [b"x", b""]
+
+
+@pytest.mark.parametrize(("count", "pattern", "encoding"), [(2700, "#", b"listpack"), (4090, "none*", b"quicklist")])
+def test_stored_list_is_a_listpack_only_if_it_has_filled_one_node(
+    redis: Harness, count: int, pattern: str, encoding: bytes
+) -> None:
+    redis.run("RPUSH", "l", *range(count))
+    assert redis.run("SORT", "l", "GET", pattern, "STORE", "r") == count
+    assert redis.run("OBJECT", "ENCODING", "r") == encoding
