@@ -240,7 +240,8 @@ class Harness:
         """
         reply = self.node.executor.execute(self.client, [encode_argument(arg) for arg in args])
         reply = self._resolve_deferred(reply)
-        return decode_reply(reply) if isinstance(reply, (resp.FlatMap, resp.TemplateArray)) else unpack_buffers(reply)
+        is_opaque = isinstance(reply, (resp.FlatMap, resp.LazyArray, resp.TemplateArray))
+        return decode_reply(reply) if is_opaque else unpack_buffers(reply)
 
     def query(self, *args: object) -> resp.Reply:
         """Run a command that may work in slices until it ends, and return its reply as a client would decode it.
