@@ -16,11 +16,14 @@ from types import GetSetDescriptorType
 from typing import Any
 
 from hashslot.node.native.compiled_modules import Int64
+from hashslot.node.types.list_blocks import ListBlock
+from hashslot.node.types.streams.stream import StreamNode
 
 SAMPLES = 16
 _NESTED_SAMPLES = 4
 """Each sample of the outermost container may lead to this many samples of the containers within it."""
-_FLAT_TYPES = frozenset((bytes, bytearray, float, str, array))
+_FLAT_TYPES = frozenset((bytes, bytearray, float, str, array, ListBlock, StreamNode))
+"""`getsizeof` counts all that these own."""
 _FREE_TYPES = frozenset((type(None), bool, type))
 _SOLE_OWNER_REFCOUNT = 3
 """The references to an attribute that nothing else holds: its owner, the list of attributes, and `getrefcount`'s own."""

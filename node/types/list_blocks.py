@@ -7,6 +7,7 @@ A block is packed into one bytes object (`kernels/elements.py`), in which an ele
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from sys import getsizeof
 from typing import Protocol
 
 from hashslot.node.kernels.buffers import ElementBuffer
@@ -21,7 +22,7 @@ from hashslot.node.kernels.elements import (
     read_element,
     split_elements,
 )
-from hashslot.node.kernels.packed import copy_range, count_byte, splice
+from hashslot.node.kernels.packed import copy_range, count_byte, find_byte, splice
 from hashslot.node.kernels.scalars import parse_int_or
 from hashslot.node.native.compiled_modules import Int64
 
@@ -33,6 +34,7 @@ _ENTRY_OVERHEAD_ESTIMATE = 8
 """The overhead that Redis adds to an element's length when it checks whether a node has space for it."""
 _SAFE_SIZE = 8192
 """The size limit of a node if `list-max-listpack-size` is a number of elements."""
+_LAST_DIGIT = ord("9")
 _ALWAYS_PACKED_MAX, _TEXT_PACKED_MAX = 256, 4096
 """Escaping an element that is longer than the first, or copying one longer than the second, costs more than it saves."""
 
@@ -74,7 +76,11 @@ def compute_entry_size(element: bytes) -> int:
     number: Int64 = parse_int_or(element, 0)
     if number or element == b"0":
         return _compute_integer_size(number)
-    size: Int64 = len(element)
+    return _compute_string_size(len(element))
+
+
+def _compute_string_size(size: int) -> int:
+    """Return the number of bytes that a string of `size` bytes takes in a listpack."""
     if size < 64:
         return size + 2
     size += 2 if size < 4096 else 5
@@ -100,6 +106,21 @@ def sum_entry_sizes(elements: list[bytes]) -> int:
     size: Int64 = 0
     for element in elements:
         size += compute_entry_size(element)
+    return size
+
+
+def _sum_packed_sizes(packed: bytes) -> int:
+    """Return `sum_entry_sizes` of the elements in `packed`. Only one that may be a number or escaped becomes an object."""
+    has_escapes = find_byte(packed, 1, 0) >= 0
+    size: Int64 = 0
+    start: Int64 = 1
+    while start < len(packed):
+        end: Int64 = find_byte(packed, 0, start)
+        if has_escapes or packed[start] <= _LAST_DIGIT:
+            size += compute_entry_size(read_element(packed, start - 1))
+        else:
+            size += _compute_string_size(end - start)
+        start = end + 1
     return size
 
 
@@ -148,6 +169,28 @@ class ListBlock:
     def __iter__(self) -> Iterator[bytes]:
         """Iterate over the block's elements in list order, from head to tail."""
         return iter(self.get_slice(0, self.count))
+
+    def __sizeof__(self) -> int:
+        """Return the bytes of the block and its elements."""
+        size = object.__sizeof__(self) + getsizeof(self.packed)
+        return size if self.items is None else size + getsizeof(self.items) + sum(map(getsizeof, self.items))
+
+    def split(self, index: int) -> tuple[ListBlock, ListBlock]:
+        """Return two new blocks: with the elements before `index`, and with the others."""
+        if self.items is not None:
+            return ListBlock(self.items[:index]), ListBlock(self.items[index:])
+        position: Int64 = locate_element(self.packed, self.count, index)
+        head, tail = copy_range(self.packed, 0, position + 1), copy_range(self.packed, position, len(self.packed))
+        head_size: Int64 = _sum_packed_sizes(head)
+        first = wrap_packed(head, index, LISTPACK_OVERHEAD + head_size)
+        return first, wrap_packed(tail, self.count - index, self.size - head_size)
+
+    def join(self, following: ListBlock) -> ListBlock:
+        """Return a new block with the elements of this one and of `following`. Neither may be a plain node."""
+        size: Int64 = self.size + following.size - LISTPACK_OVERHEAD
+        if self.items is not None or following.items is not None:
+            return ListBlock([*self, *following], size)
+        return wrap_packed(self.packed[:-1] + following.packed, self.count + following.count, size)
 
     def copy(self) -> ListBlock:
         """Return an independent copy."""

@@ -26,9 +26,12 @@ def insert_into_full_block(quicklist: List, block_index: int, offset: int, value
     elif at_edge:
         blocks.insert(block_index + after, ListBlock([value]))
     else:
-        head, tail = block.get_slice(0, offset + after), block.get_slice(offset + after, len(block))
-        parts = (head, [value, *tail]) if after else ([*head, value], tail)
-        blocks[block_index : block_index + 1] = [ListBlock(part) for part in parts]
+        head, tail = block.split(offset + after)
+        if after:
+            tail.replace(0, 0, [value])
+        else:
+            head.replace(len(head), len(head), [value])
+        blocks[block_index : block_index + 1] = [head, tail]
     quicklist.count += 1
     if not at_edge:
         _merge_around(quicklist, block_index if after else block_index + 1)
@@ -57,6 +60,5 @@ def _merge(quicklist: List, block_index: int) -> bool:
     size = first.size + second.size - LISTPACK_OVERHEAD
     if PLAIN in (first.size, second.size) or exceeds_node_limit(fill, size, len(first) + len(second)):
         return False
-    first.replace(len(first), len(first), list(second))
-    del blocks[block_index + 1]
+    blocks[block_index : block_index + 2] = [first.join(second)]
     return True

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import chain, islice
+from sys import getsizeof
 from typing import Protocol
 
 from hashslot.node.binary.stream_nodes import decode_entries, encode_node, measure_overhead
@@ -80,6 +81,10 @@ class StreamNode:
     def __len__(self) -> int:
         """Return the number of entries, including deleted ones."""
         return self.count + self.deleted
+
+    def __sizeof__(self) -> int:
+        """Return the bytes of the node and its entries."""
+        return object.__sizeof__(self) + sum(map(getsizeof, (self.first, self.head, self.body, self.offsets)))
 
     def copy(self) -> StreamNode:
         """Return an independent copy."""
