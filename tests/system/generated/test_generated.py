@@ -101,7 +101,7 @@ def test_operator_who_follows_the_advice_loses_nothing_needlessly(runner: Runner
 def test_operator_plan_replays_exactly(runner: Runner) -> None:
     features = Features(native=NATIVE, shards=1, appendfsync="always", sync=True, node_timeout_ms=1000, deployment="compose")
     steps = (Step("repair_aof", 1), Step("wipe_directory", 1))
-    plan = Plan(2, features, (Step("append_and_read", 1),), steps, has_operator=True)
+    plan = Plan(3, features, (Step("append_and_read", 1),), steps, has_operator=True)
     assert require_success(runner, plan) == require_success(runner, plan)
 
 
