@@ -155,7 +155,7 @@ def _classify_member(fields: Mapping[str, str]) -> MemberReport:
 
 def _fetch_cluster_info(address: tuple[str, int], login: ConnectOptions) -> Mapping[str, str]:
     """Return the CLUSTER INFO fields of the node at `address`, or none if it does not answer."""
-    from hashslot.admin.connection import AdminConnection, AdminError
+    from hashslot.admin.remote.connection import AdminConnection, AdminError
     from hashslot.client.replies import parse_info_fields
     from hashslot.formats.host_port import HostPort
 
@@ -168,8 +168,8 @@ def _fetch_cluster_info(address: tuple[str, int], login: ConnectOptions) -> Mapp
 
 def _create_cluster(node: BitnamiNode, replicas: int, arguments: Sequence[str], pending: Path) -> None:
     """Wait for all members, create the cluster unless it exists, and then delete the file `pending`."""
-    from hashslot.admin.connection import AdminConnection, AdminError
-    from hashslot.admin.create import ClusterCreator
+    from hashslot.admin.members.create import ClusterCreator
+    from hashslot.admin.remote.connection import AdminConnection, AdminError
     from hashslot.client.replies import parse_info_fields
     from hashslot.formats.host_port import HostPort
     from hashslot.node.settings.config_file import ConfigFileError

@@ -24,7 +24,7 @@ from hashslot import (
     simulate,
 )
 from hashslot.containers import HashslotClusterContainer
-from hashslot.plan.report import PlanReport
+from hashslot.plan.reports.report import PlanReport
 
 _INTRODUCTION = """
 # Python API

@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from hashslot.admin import display
-from hashslot.admin.connection import AdminError
-from hashslot.admin.remote_cluster import RemoteCluster
+from hashslot.admin.remote.connection import AdminError
+from hashslot.admin.remote.remote_cluster import RemoteCluster
 from hashslot.client.options import ConnectOptions
 from hashslot.formats.host_port import HostPort
 from hashslot.formats.printing import echo

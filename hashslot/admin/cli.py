@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hashslot.admin.backup.commands import backup_commands
-from hashslot.admin.discarded_commands import discarded_commands
+from hashslot.admin.discarded.discarded_commands import discarded_commands
 from hashslot.admin.options import (
     CLUSTER_ARGUMENT,
     METHOD_OPTION,
@@ -26,7 +26,7 @@ from hashslot.formats.command_groups import GroupByTask
 from hashslot.formats.option_types import ADDRESS, ADDRESS_FOR_WRITES, NODE, NODE_WEIGHT, NODES, TIMEOUT, Duration
 
 if TYPE_CHECKING:
-    from hashslot.admin.slot_mover import MoveOptions
+    from hashslot.admin.moves.slot_mover import MoveOptions
     from hashslot.client.options import ConnectOptions
     from hashslot.formats.host_port import HostPort
 
@@ -89,7 +89,7 @@ def info(connect_options: ConnectOptions, entry: HostPort, as_json: bool) -> Non
       hashslot cluster info 127.0.0.1:7000 --json > nodes.json
     """
     from hashslot.admin import display
-    from hashslot.admin.remote_cluster import RemoteCluster
+    from hashslot.admin.remote.remote_cluster import RemoteCluster
 
     with RemoteCluster(entry, connect_options) as remote:
         if as_json:
@@ -127,9 +127,9 @@ def check(connect_options: ConnectOptions, entry: HostPort, strays: bool, wait: 
     from msgspec import to_builtins
 
     from hashslot.admin import display
-    from hashslot.admin.discarded_sets import list_sets, listing_to_json
-    from hashslot.admin.health_check import check_cluster
-    from hashslot.admin.remote_cluster import RemoteCluster
+    from hashslot.admin.discarded.discarded_sets import list_sets, listing_to_json
+    from hashslot.admin.remote.health_check import check_cluster
+    from hashslot.admin.remote.remote_cluster import RemoteCluster
     from hashslot.health.checks import has_errors
     from hashslot.health.remedies import format_remedies
 
@@ -180,7 +180,7 @@ _MOVE_OPTIONS = combine_options(
 
 def _build_move_options(options: dict[str, Any]) -> MoveOptions:
     """Bundle the values of `_MOVE_OPTIONS` among a command's `options`."""
-    from hashslot.admin.resharding import build_move_options
+    from hashslot.admin.moves.resharding import build_move_options
 
     names = ("method", "pipeline", "migrate_timeout", "replace", "allow_eviction")
     return build_move_options(**{name: options[name] for name in names})
@@ -202,8 +202,9 @@ def _plan_and_move(
     question, and `dry_run` only prints. `is_repeatable` is as for `resharding.run_moves`. `more_options` holds the values
     of `_MOVE_OPTIONS`.
     """
-    from hashslot.admin import display, resharding
-    from hashslot.admin.remote_cluster import RemoteCluster
+    from hashslot.admin import display
+    from hashslot.admin.moves import resharding
+    from hashslot.admin.remote.remote_cluster import RemoteCluster
 
     move_options = _build_move_options(more_options)
     with RemoteCluster(entry, connect_options) as remote:
@@ -244,7 +245,7 @@ def reshard(
       hashslot cluster reshard 127.0.0.1:7000 --from 3f2a --from 91c0 --to blue --slots 500 --dry-run
       hashslot cluster reshard 127.0.0.1:7000 --to 127.0.0.1:7001 --ranges 0-99,5000
     """
-    from hashslot.admin.resharding import find_source_or_target, parse_slot_list
+    from hashslot.admin.moves.resharding import find_source_or_target, parse_slot_list
     from hashslot.health.observed import ObservedCluster
     from hashslot.placement import moves
 
@@ -358,7 +359,7 @@ def rebalance(
       hashslot cluster rebalance 127.0.0.1:7000 --by cpu
       hashslot cluster rebalance 127.0.0.1:7000 --by requests --watch
     """
-    from hashslot.admin.resharding import find_primary, parse_weights
+    from hashslot.admin.moves.resharding import find_primary, parse_weights
     from hashslot.health.observed import ObservedCluster
     from hashslot.placement import moves
 
@@ -406,7 +407,7 @@ def _rebalance_by_load(
 
     `options` holds the other command-line options. Those that are None get their defaults.
     """
-    from hashslot.admin.rebalance_by_load import run_rebalance_by_load
+    from hashslot.admin.balancing.rebalance_by_load import run_rebalance_by_load
     from hashslot.placement.watch_policy import WatchSettings
 
     given = {name: options[name] for name in ("threshold", *_WATCH_ONLY_OPTIONS) if options[name] is not None}
@@ -465,7 +466,7 @@ def fix(connect_options: ConnectOptions, entry: HostPort, yes: bool, dry_run: bo
       hashslot cluster fix 127.0.0.1:7000 --dry-run
       hashslot cluster fix 127.0.0.1:7000 --search-multiple-owners --on-conflict target
     """
-    from hashslot.admin.fix import fix_cluster
+    from hashslot.admin.moves.fix import fix_cluster
 
     fix_cluster(entry, connect_options, confirm=lambda _: confirm_plan(yes, dry_run, "Apply these repairs?"), **more_options)
 
@@ -492,7 +493,7 @@ def create(
       hashslot cluster create --replicas 1 127.0.0.1:7000 127.0.0.1:7001 ... 127.0.0.1:7005 --yes
     """
     from hashslot.admin import display
-    from hashslot.admin.create import ClusterCreator
+    from hashslot.admin.members.create import ClusterCreator
 
     creator = ClusterCreator(nodes, replicas, connect_options, allow_few=allow_few)
     try:
@@ -535,7 +536,7 @@ def add_node(
       hashslot cluster add-node 127.0.0.1:7006 127.0.0.1:7000
       hashslot cluster add-node 127.0.0.1:7007 127.0.0.1:7000 --replica-of 127.0.0.1:7006
     """
-    from hashslot.admin.membership_commands import run_add_node
+    from hashslot.admin.members.membership_commands import run_add_node
 
     if replica and replica_of:
         raise click.UsageError("--replica and --replica-of cannot be used together")
@@ -565,7 +566,7 @@ def del_node(connect_options: ConnectOptions, entry: HostPort, node: str, evacua
     \b
       hashslot cluster del-node 127.0.0.1:7000 127.0.0.1:7006 --evacuate
     """
-    from hashslot.admin.membership_commands import run_del_node
+    from hashslot.admin.members.membership_commands import run_del_node
 
     run_del_node(entry, connect_options, node, evacuate=evacuate, **more_options)
 
@@ -592,8 +593,8 @@ def add_shard(
     \b
       hashslot cluster add-shard 127.0.0.1:7000 127.0.0.1:7006 127.0.0.1:7007
     """
-    from hashslot.admin.resharding import build_move_options
-    from hashslot.admin.shard_commands import run_add_shard
+    from hashslot.admin.members.shard_commands import run_add_shard
+    from hashslot.admin.moves.resharding import build_move_options
 
     run_add_shard(entry, nodes, connect_options, build_move_options(**move_args), slots=slots, yes=yes, dry_run=dry_run)
 
@@ -613,8 +614,8 @@ def del_shard(
     \b
       hashslot cluster del-shard 127.0.0.1:7000 127.0.0.1:7006 127.0.0.1:7007
     """
-    from hashslot.admin.resharding import build_move_options
-    from hashslot.admin.shard_commands import run_del_shard
+    from hashslot.admin.members.shard_commands import run_del_shard
+    from hashslot.admin.moves.resharding import build_move_options
 
     run_del_shard(entry, nodes, connect_options, build_move_options(**move_args), yes=yes, dry_run=dry_run)
 
@@ -629,7 +630,7 @@ def forget(connect_options: ConnectOptions, entry: HostPort, node: str, yes: boo
     \b
       hashslot cluster forget 127.0.0.1:7000 3f2a91c0
     """
-    from hashslot.admin.membership_commands import run_forget
+    from hashslot.admin.members.membership_commands import run_forget
 
     run_forget(entry, connect_options, node, yes=yes, dry_run=dry_run)
 
@@ -646,7 +647,7 @@ def failover(connect_options: ConnectOptions, entry: HostPort, node: str, yes: b
     \b
       hashslot cluster failover 127.0.0.1:7000 127.0.0.1:7003
     """
-    from hashslot.admin.failover import run_failover
+    from hashslot.admin.members.failover import run_failover
 
     run_failover(entry, connect_options, node, yes=yes, dry_run=dry_run)
 

@@ -145,7 +145,7 @@ def _pop_connection_options(params: dict[str, Any], addresses: list[ServerAddres
     """
     from dataclasses import replace
 
-    from hashslot.admin.connection import apply_url_options
+    from hashslot.admin.remote.connection import apply_url_options
     from hashslot.client.options import ConnectOptions, TlsOptions
 
     if len({(address.user, address.password) for address in addresses} - {("", "")}) > 1:
@@ -189,8 +189,8 @@ def _run_reporting_errors(name: str, run: Callable[[], None]) -> None:
 
     The exit status is 1 for a failure, 2 for invalid arguments and 130 for an interruption.
     """
-    from hashslot.admin.connection import AdminError
     from hashslot.admin.interrupt import Interrupted
+    from hashslot.admin.remote.connection import AdminError
     from hashslot.health.observed import NodeLookupError
     from hashslot.placement.moves import MoveError
 

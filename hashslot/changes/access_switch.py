@@ -13,8 +13,8 @@ from itertools import chain
 from msgspec.structs import replace
 
 from hashslot.admin import display
-from hashslot.admin.connection import AdminConnection, AdminError, CommandArg, ErrorReply
 from hashslot.admin.interrupt import Interrupted, InterruptHandler
+from hashslot.admin.remote.connection import AdminConnection, AdminError, CommandArg, ErrorReply
 from hashslot.changes.access_plan import AccessPlan
 from hashslot.changes.live_cluster import LiveCluster, get_host_port
 from hashslot.changes.logins import format_default_rules, replace_password

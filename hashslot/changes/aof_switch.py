@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import time
 
-from hashslot.admin.connection import AdminConnection, AdminError
+from hashslot.admin.remote.connection import AdminConnection, AdminError
 from hashslot.client.replies import parse_info_fields
 from hashslot.local.launching.children import ChildNode
 

@@ -16,9 +16,9 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from hashslot.admin import display
-from hashslot.admin.connection import AdminError
 from hashslot.admin.options import confirm_plan
-from hashslot.admin.remote_cluster import RemoteCluster
+from hashslot.admin.remote.connection import AdminError
+from hashslot.admin.remote.remote_cluster import RemoteCluster
 from hashslot.client.options import ConnectOptions
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, NodeId

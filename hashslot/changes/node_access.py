@@ -12,8 +12,8 @@ from contextlib import closing
 
 from msgspec import Struct
 
-from hashslot.admin.connection import AdminConnection, AdminError, NodeUnreachable
-from hashslot.admin.remote_cluster import reply_to_dict
+from hashslot.admin.remote.connection import AdminConnection, AdminError, NodeUnreachable
+from hashslot.admin.remote.remote_cluster import reply_to_dict
 from hashslot.changes.live_cluster import LiveCluster, get_host_port
 from hashslot.changes.logins import Login, UserRules, format_rules, parse_rules
 from hashslot.client.options import ConnectOptions, TlsOptions

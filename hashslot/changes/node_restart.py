@@ -13,7 +13,7 @@ from collections.abc import Collection, Sequence
 from contextlib import closing, suppress
 
 from hashslot.admin import display
-from hashslot.admin.connection import AdminConnection, AdminError, NodeUnreachable
+from hashslot.admin.remote.connection import AdminConnection, AdminError, NodeUnreachable
 from hashslot.changes.aof_switch import is_aof_on, turn_aof_on
 from hashslot.changes.live_cluster import LiveCluster, get_host_port
 from hashslot.changes.node_settings import build_node_config, require_settings

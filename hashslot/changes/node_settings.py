@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 from collections.abc import Collection
 
-from hashslot.admin.connection import AdminConnection, AdminError
-from hashslot.admin.memory_usage import query_memory
-from hashslot.admin.remote_cluster import RemoteCluster, reply_to_dict
+from hashslot.admin.remote.connection import AdminConnection, AdminError
+from hashslot.admin.remote.memory_usage import query_memory
+from hashslot.admin.remote.remote_cluster import RemoteCluster, reply_to_dict
 from hashslot.changes.live_cluster import get_host_port
 from hashslot.changes.setting_changes import SettingChange, list_changes
 from hashslot.client.replies import parse_info_fields

@@ -11,12 +11,12 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import chain
 
 from hashslot.admin import display
-from hashslot.admin.connection import AdminError
-from hashslot.admin.failover import promote_replica
 from hashslot.admin.interrupt import Interrupted, InterruptHandler
-from hashslot.admin.memory_usage import query_memory
-from hashslot.admin.remote_cluster import RemoteCluster
-from hashslot.admin.resizing import wait_for_migrations
+from hashslot.admin.members.failover import promote_replica
+from hashslot.admin.members.resizing import wait_for_migrations
+from hashslot.admin.remote.connection import AdminError
+from hashslot.admin.remote.memory_usage import query_memory
+from hashslot.admin.remote.remote_cluster import RemoteCluster
 from hashslot.changes import setting_changes
 from hashslot.changes.access_plan import AccessPlan, plan_access
 from hashslot.changes.access_switch import close_revoked_connections, switch_access

@@ -7,14 +7,16 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from hashslot.admin import display, membership, resharding, resizing, slot_mover
-from hashslot.admin.connection import AdminError, NodeUnreachable
-from hashslot.admin.failover import promote_replica
-from hashslot.admin.fix import fix_cluster
-from hashslot.admin.memory_usage import predict_overflows
+from hashslot.admin import display
+from hashslot.admin.members import membership, resizing
+from hashslot.admin.members.failover import promote_replica
+from hashslot.admin.moves import resharding, slot_mover
+from hashslot.admin.moves.fix import fix_cluster
+from hashslot.admin.moves.slot_mover import MoveOptions
 from hashslot.admin.options import confirm_plan
-from hashslot.admin.remote_cluster import RemoteCluster, query_node
-from hashslot.admin.slot_mover import MoveOptions
+from hashslot.admin.remote.connection import AdminError, NodeUnreachable
+from hashslot.admin.remote.memory_usage import predict_overflows
+from hashslot.admin.remote.remote_cluster import RemoteCluster, query_node
 from hashslot.changes.live_cluster import LiveCluster, get_host_port, wait_until_healthy, warn_of_refused_writes
 from hashslot.changes.node_settings import copy_runtime_changes
 from hashslot.changes.scale_plan import ScalePlan, plan_even_slots, plan_scale

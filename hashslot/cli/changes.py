@@ -44,7 +44,7 @@ def scale(shards: int | None, replicas: int | None, method: str, yes: bool, dry_
       hashslot scale --shards 5
       hashslot scale --shards 3 --replicas 2 --dry-run
     """
-    from hashslot.admin.slot_mover import MoveOptions
+    from hashslot.admin.moves.slot_mover import MoveOptions
     from hashslot.changes.scale import run_scale
 
     if shards is None and replicas is None:
@@ -93,8 +93,8 @@ def _change_cluster(command: str, selection: dict[str, Any]) -> Iterator[LiveClu
 
     The exit status is 2 if there is no such cluster, 1 for any other failure, and 130 for an interruption.
     """
-    from hashslot.admin.connection import AdminError
     from hashslot.admin.interrupt import Interrupted
+    from hashslot.admin.remote.connection import AdminError
     from hashslot.changes.live_cluster import open_live_cluster
     from hashslot.local.errors import LaunchError
     from hashslot.placement.moves import MoveError

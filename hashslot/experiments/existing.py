@@ -12,7 +12,7 @@ from itertools import islice
 
 from msgspec import Struct
 
-from hashslot.admin.connection import apply_url_options
+from hashslot.admin.remote.connection import apply_url_options
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import Address
 from hashslot.formats.addresses import explain_refused_database, parse_address

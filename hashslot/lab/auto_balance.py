@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from hashslot.admin.balancer import BalanceEvent, Balancer
+from hashslot.admin.balancing.balancer import BalanceEvent, Balancer
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import Address
 from hashslot.formats.host_port import HostPort

@@ -10,7 +10,7 @@ from typing import Any
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from hashslot.admin.remote_cluster import reply_to_dict
+from hashslot.admin.remote.remote_cluster import reply_to_dict
 from hashslot.cluster.slots import expand_ranges
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.messages import SLOT_COUNT

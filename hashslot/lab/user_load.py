@@ -56,7 +56,7 @@ def describe_operation(operation: LoggedOperation, tags: Iterable[str]) -> str:
 
     Keys of different slots come first, so that a shortened list still shows the conflict.
     """
-    from hashslot.plan.tags import compile_tags
+    from hashslot.plan.tagging.tags import compile_tags
 
     name, *parts = (each.request.args[0].upper() for each in operation.flatten())
     keys = list(map(compile_tags(tags).rename, operation.list_used_keys()))
@@ -97,7 +97,7 @@ class LabReplay:
         Raises: InvalidLoadError if a file cannot be replayed.
         """
         from hashslot.plan.records import PlanError
-        from hashslot.plan.replay import LogReplay
+        from hashslot.plan.replaying.replay import LogReplay
 
         self._spec, self._add_event = spec, add_event
         self._outcome = ""

@@ -20,7 +20,7 @@ from hashslot.plan.options import DEFAULT_MONITOR_S, DEFAULT_SHARDS, PlanError
 
 if TYPE_CHECKING:
     from hashslot.client.options import ConnectOptions
-    from hashslot.plan.report import PlanReport
+    from hashslot.plan.reports.report import PlanReport
 
 
 def run(
@@ -51,9 +51,9 @@ def run(
     Raises: PlanError if a source cannot be read or understood, or an argument is invalid.
     """
     from hashslot.plan.analysis import analyze_sources
-    from hashslot.plan.hidden_keys import hide_key_names
+    from hashslot.plan.reading.sources import WorkloadSource, expand_port
     from hashslot.plan.refusals import read_target
-    from hashslot.plan.sources import WorkloadSource, expand_port
+    from hashslot.plan.reports.hidden_keys import hide_key_names
 
     try:
         report = analyze_sources(

@@ -14,13 +14,11 @@ from hashslot.formats.tag_rules import TagRules
 from hashslot.node.settings.target import Target
 from hashslot.placement.load_plan import plan_by_load
 from hashslot.placement.moves import Move, SlotsByNode
-from hashslot.plan.groups import OperationGroup
-from hashslot.plan.key_table import METRICS, KeyUsage, SlotTotals
-from hashslot.plan.layouts import apply_moves, compute_busiest_to_mean, divide_evenly, plan_resize, sum_costs
 from hashslot.plan.options import MAX_SHARDS, PlanError
 from hashslot.plan.problems import KINDS
+from hashslot.plan.reading.sources import WorkloadSource
 from hashslot.plan.records import MAX_REPORTED_BYTES, format_key
-from hashslot.plan.report import (
+from hashslot.plan.reports.report import (
     AcceptedCount,
     BalancedLayout,
     ClusterProblem,
@@ -31,11 +29,13 @@ from hashslot.plan.report import (
     ShardLoad,
     SourceSummary,
 )
-from hashslot.plan.sources import WorkloadSource
-from hashslot.plan.tag_effects import TagEffects
-from hashslot.plan.tags import compile_tags
+from hashslot.plan.tagging.tag_effects import TagEffects
+from hashslot.plan.tagging.tags import compile_tags
+from hashslot.plan.totals.groups import OperationGroup
+from hashslot.plan.totals.key_table import METRICS, KeyUsage, SlotTotals
+from hashslot.plan.totals.layouts import apply_moves, compute_busiest_to_mean, divide_evenly, plan_resize, sum_costs
+from hashslot.plan.totals.workload import WorkloadTotals
 from hashslot.plan.verdict import decide_verdict, list_caveats, list_doubts
-from hashslot.plan.workload import WorkloadTotals
 
 _TOP_COUNT = 10
 _PREFERRED_METRICS = ("requests", "memory", "bytes", "keys")

@@ -91,8 +91,8 @@ def plan(
     [HOST:]PORT. Files may be compressed, and - is standard input. An error has the exit status 2.
     """
     from hashslot.formats.addresses import is_server_address
-    from hashslot.plan.sources import expand_port
-    from hashslot.plan.text_report import format_text
+    from hashslot.plan.reading.sources import expand_port
+    from hashslot.plan.reports.text_report import format_text
 
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")  # A key may not fit the terminal's encoding.

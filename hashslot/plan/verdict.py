@@ -6,11 +6,11 @@ from collections.abc import Iterator, Sequence
 
 from hashslot.formats.quantities import format_count
 from hashslot.node.settings.target import Target
-from hashslot.plan.monitor_log import CLOSED_BY_SERVER
 from hashslot.plan.problems import BROADCAST, UNKNOWN_COMMAND
-from hashslot.plan.report import ClusterProblem, SourceSummary, Verdict
-from hashslot.plan.sources import AOF
-from hashslot.plan.workload import CheckCoverage
+from hashslot.plan.reading.monitor_log import CLOSED_BY_SERVER
+from hashslot.plan.reading.sources import AOF
+from hashslot.plan.reports.report import ClusterProblem, SourceSummary, Verdict
+from hashslot.plan.totals.workload import CheckCoverage
 
 
 def decide_verdict(coverage: CheckCoverage, problems: Sequence[ClusterProblem], doubts: Sequence[str]) -> Verdict:

@@ -21,7 +21,7 @@ from hashslot.simulation.user_files import execute_user_file
 from hashslot.simulation.values import ScenarioError
 
 if TYPE_CHECKING:
-    from hashslot.plan.workload import WorkloadTotals
+    from hashslot.plan.totals.workload import WorkloadTotals
 
 ZIPF_EXPONENT = 1.0
 KEYS_PER_TAG = 10
@@ -63,7 +63,7 @@ class KeySource:
 
     def __init__(self, name: str) -> None:
         """Prepare to read keys from the file or server `name`. Raises: ScenarioError if it is neither."""
-        from hashslot.plan.sources import WorkloadSource
+        from hashslot.plan.reading.sources import WorkloadSource
 
         with convert_plan_errors():
             self._source = WorkloadSource(name)
@@ -76,7 +76,7 @@ class KeySource:
         Raises: ScenarioError if it cannot be read or understood.
         """
         from hashslot.formats.tag_rules import TagRules
-        from hashslot.plan.workload import WorkloadTotals
+        from hashslot.plan.totals.workload import WorkloadTotals
 
         if self._source.is_server:
             print(format_monitor_warning(DEFAULT_MONITOR_S), file=sys.stderr)
@@ -89,7 +89,7 @@ class KeySource:
     def description(self) -> str:
         """The source's format, its numbers of requests and keys, and its hottest keys and hash tags."""
         from hashslot.plan.analysis import build_report, summarize_source
-        from hashslot.plan.text_report import format_limits, format_sources
+        from hashslot.plan.reports.text_report import format_limits, format_sources
 
         with convert_plan_errors():
             report = build_report(self._workload, [summarize_source(self._source)], [1])

@@ -59,7 +59,7 @@ class SlotLayout:
     @property
     def moved_keys(self) -> int:
         """The number of keys in `moved_slots`."""
-        from hashslot.admin.load_sampler import KEY_COUNT
+        from hashslot.admin.balancing.load_sampler import KEY_COUNT
 
         key_counts = self._loads.costs.get(KEY_COUNT) or self._get_costs()
         return sum(key_counts[slot] for slot in self.moved_slots)
@@ -105,7 +105,7 @@ class SlotLayout:
 
         Raises: ScenarioError if `shards` is out of range.
         """
-        from hashslot.plan.layouts import divide_evenly
+        from hashslot.plan.totals.layouts import divide_evenly
         from hashslot.simulation.slot_plans import plan_resizing
 
         if not 1 <= shards <= MAX_SHARDS:
@@ -121,7 +121,7 @@ class SlotLayout:
 
     def _apply(self, moves: Sequence[Move], before: SlotsByNode, names: Sequence[NodeId], by_load: bool) -> SlotLayout:
         """Return the layout of the nodes in `names`, after `moves` have changed the slots `before`."""
-        from hashslot.plan.layouts import apply_moves
+        from hashslot.plan.totals.layouts import apply_moves
         from hashslot.simulation.slot_plans import format_commands
 
         after = apply_moves(before, moves)

@@ -9,16 +9,16 @@ import json
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from hashslot.admin.connection import AdminError
-from hashslot.admin.load_sampler import CPU_USEC, KEY_COUNT, MEMORY_BYTES, merge_slot_metrics, query_slot_metrics
-from hashslot.admin.remote_cluster import RemoteCluster
+from hashslot.admin.balancing.load_sampler import CPU_USEC, KEY_COUNT, MEMORY_BYTES, merge_slot_metrics, query_slot_metrics
+from hashslot.admin.remote.connection import AdminError
+from hashslot.admin.remote.remote_cluster import RemoteCluster
 from hashslot.cluster.slots import slots_to_ranges
 from hashslot.formats.output_file import write_output_file
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.plan.live import is_cluster_node, parse_server_address
-from hashslot.plan.sources import get_default_connect_options
-from hashslot.plan.workload import SLOT_METRICS
+from hashslot.plan.reading.live import is_cluster_node, parse_server_address
+from hashslot.plan.reading.sources import get_default_connect_options
+from hashslot.plan.totals.workload import SLOT_METRICS
 from hashslot.simulation.keys import KeySource, convert_plan_errors, read_workload
 from hashslot.simulation.values import ScenarioError
 

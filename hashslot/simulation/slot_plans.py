@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from hashslot.admin.load_sampler import BYTES_IN, CPU_USEC, KEY_COUNT, MEMORY_BYTES
+from hashslot.admin.balancing.load_sampler import BYTES_IN, CPU_USEC, KEY_COUNT, MEMORY_BYTES
 from hashslot.cluster.slots import format_range
 from hashslot.gossip.ids import NodeId
 from hashslot.placement.load_plan import plan_by_load
 from hashslot.placement.moves import Move, SlotsByNode, plan_rebalance
-from hashslot.plan.layouts import apply_moves, list_moves, plan_resize
+from hashslot.plan.totals.layouts import apply_moves, list_moves, plan_resize
 from hashslot.simulation.slot_loads import SlotLoads
 from hashslot.simulation.values import resolve_name
 

@@ -19,7 +19,7 @@ SECTIONS = {
     "hashslot:ExplorationError": ("`ExplorationError`",),
     "hashslot.containers:HashslotClusterContainer": ("`HashslotClusterContainer`",),
     "hashslot.experiment:Report": ("`experiment.Report`", "`simulate.Report`"),
-    "hashslot.plan.report:PlanReport": ("`PlanReport`",),
+    "hashslot.plan.reports.report:PlanReport": ("`PlanReport`",),
     "hashslot.plan:PlanError": ("`plan.PlanError`",),
     "hashslot.simulate:Cluster": ("`simulate.Cluster`",),
     "hashslot.simulate:KeySource": ("`simulate.KeySource`",),

@@ -16,8 +16,8 @@ from hashslot.admin.backup.past import ClusterPast, ShardPast, find_aof_director
 from hashslot.admin.backup.replay import find_lengths, replay_aof
 from hashslot.admin.backup.shard_file import ShardFile
 from hashslot.admin.backup.source import RestoreSource, open_rdb_files
-from hashslot.admin.connection import AdminError
-from hashslot.admin.primaries import Primaries
+from hashslot.admin.remote.connection import AdminError
+from hashslot.admin.remote.primaries import Primaries
 from hashslot.cluster import slotmap
 from hashslot.cluster.slots import slots_to_ranges
 from hashslot.formats.aof_files import list_aof_files

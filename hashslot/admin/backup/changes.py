@@ -12,7 +12,7 @@ from pathlib import Path
 
 from hashslot.admin.backup.download import SnapshotDownload, SnapshotPosition, read_offset
 from hashslot.admin.backup.selection import KeyName, KeySelection
-from hashslot.admin.connection import AdminConnection, AdminError
+from hashslot.admin.remote.connection import AdminConnection, AdminError
 from hashslot.formats.command_table import get_command_table
 from hashslot.formats.host_port import HostPort
 from hashslot.node.aof.file_format import read_file_fields

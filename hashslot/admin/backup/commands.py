@@ -54,7 +54,7 @@ def backup(connect_options: ConnectOptions, entry: HostPort, directory: Path, al
       hashslot cluster backup 127.0.0.1:7000 backups/monday
     """
     from hashslot.admin.backup.create import create_backup
-    from hashslot.admin.primaries import connect_to_primaries
+    from hashslot.admin.remote.primaries import connect_to_primaries
 
     with _explain_failure(lambda: "No backup was made"), connect_to_primaries(entry, connect_options) as primaries:
         create_backup(primaries, directory, allows_incomplete=allow_incomplete)
@@ -163,7 +163,7 @@ def restore(
     from hashslot.admin.backup.finish_request import FinishRequest
     from hashslot.admin.backup.restore import BackupRestorer
     from hashslot.admin.backup.server_copy import CopyOptions, ServerCopy, ServerSide
-    from hashslot.admin.primaries import connect_to_primaries
+    from hashslot.admin.remote.primaries import connect_to_primaries
     from hashslot.admin.restoring.copies import read_run_ids
 
     selection, server = _build_selection(patterns, tags, prefixes, databases), _find_source(paths, until, connect_options)
@@ -217,7 +217,7 @@ def _build_selection(
 
 def _find_source(paths: Sequence[str], until: int | None, target: ConnectOptions) -> tuple[HostPort, ConnectOptions] | None:
     """Return the server that `paths` name, with its own login and TLS, or None for files. Raises: click.UsageError."""
-    from hashslot.admin.connection import apply_url_options
+    from hashslot.admin.remote.connection import apply_url_options
     from hashslot.client.options import ConnectOptions
     from hashslot.formats.addresses import is_server_address, parse_address
     from hashslot.formats.host_port import HostPort
@@ -244,8 +244,8 @@ def _find_source(paths: Sequence[str], until: int | None, target: ConnectOptions
 @contextmanager
 def _explain_failure(describe_consequence: Callable[[], str]) -> Iterator[None]:
     """Append the sentence `describe_consequence()` to the error if the `with` block fails, or on Ctrl-C or SIGTERM."""
-    from hashslot.admin.connection import AdminError
     from hashslot.admin.interrupt import Interrupted, interrupt_on_sigterm
+    from hashslot.admin.remote.connection import AdminError
 
     try:
         with interrupt_on_sigterm():

@@ -9,8 +9,8 @@ from __future__ import annotations
 import msgspec
 from msgspec import Struct
 
-from hashslot.admin.connection import AdminConnection, AdminError
-from hashslot.admin.primaries import Primaries
+from hashslot.admin.remote.connection import AdminConnection, AdminError
+from hashslot.admin.remote.primaries import Primaries
 from hashslot.client.replies import parse_info_fields
 
 GIVE_UP_ADVICE = "To give up that copy, save what you need from the target, run FLUSHALL on its primaries, and repeat this"

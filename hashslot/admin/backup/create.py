@@ -18,10 +18,10 @@ from hashslot.admin.backup.past import format_time
 from hashslot.admin.backup.shard_file import ShardFile
 from hashslot.admin.backup.snapshots import receive_snapshots
 from hashslot.admin.byte_progress import Advance, show_progress
-from hashslot.admin.connection import AdminConnection, AdminError
-from hashslot.admin.discarded_sets import list_sets
-from hashslot.admin.primaries import Primaries
-from hashslot.admin.remote_cluster import RemoteCluster
+from hashslot.admin.discarded.discarded_sets import list_sets
+from hashslot.admin.remote.connection import AdminConnection, AdminError
+from hashslot.admin.remote.primaries import Primaries
+from hashslot.admin.remote.remote_cluster import RemoteCluster
 from hashslot.client.replies import parse_info_fields
 from hashslot.formats.quantities import format_bytes
 from hashslot.health.restore_marker import MARKER_KEY

@@ -12,8 +12,8 @@ from itertools import product
 from hashslot.admin import display
 from hashslot.admin.backup.copy_origin import CopyRefused
 from hashslot.admin.backup.source import RestoreSource
-from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply, is_unknown_command
-from hashslot.admin.primaries import Primaries
+from hashslot.admin.remote.connection import AdminConnection, AdminError, ErrorReply, is_unknown_command
+from hashslot.admin.remote.primaries import Primaries
 from hashslot.admin.restoring.payloads import build_refusal
 from hashslot.admin.restoring.tally import quote_key
 from hashslot.node.binary.errors import RdbError

@@ -13,7 +13,7 @@ from typing import IO
 
 from msgspec import Struct
 
-from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply, NodeUnreachable
+from hashslot.admin.remote.connection import AdminConnection, AdminError, ErrorReply, NodeUnreachable
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import parse_info_fields, reply_to_text
 from hashslot.formats.host_port import HostPort

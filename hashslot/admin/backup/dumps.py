@@ -12,8 +12,8 @@ from contextlib import closing
 from typing import IO, Any
 
 from hashslot.admin.backup.copy_origin import CopyRefused
-from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply, is_unknown_command, raise_first_error
-from hashslot.admin.databases import list_used_databases
+from hashslot.admin.remote.connection import AdminConnection, AdminError, ErrorReply, is_unknown_command, raise_first_error
+from hashslot.admin.remote.databases import list_used_databases
 from hashslot.admin.restoring.payloads import decode_value
 from hashslot.admin.restoring.room import RESERVE_BYTES, read_memory_state
 from hashslot.client.options import ConnectOptions

@@ -12,9 +12,9 @@ from hashslot.admin.backup.changes import ChangedKeys
 from hashslot.admin.backup.dumps import KEYS_PER_ROUND_TRIP, ReplyRoom, dump_keys
 from hashslot.admin.backup.selection import KeyName
 from hashslot.admin.backup.snapshots import WATCH_INTERVAL_S, find_change
-from hashslot.admin.connection import AdminConnection, AdminError
-from hashslot.admin.databases import has_database
-from hashslot.admin.primaries import Primaries
+from hashslot.admin.remote.connection import AdminConnection, AdminError
+from hashslot.admin.remote.databases import has_database
+from hashslot.admin.remote.primaries import Primaries
 from hashslot.admin.restoring.inspector import KeyInspector
 from hashslot.admin.restoring.writer import KeyWriter, build_deletion
 from hashslot.node.persistence.raw_values import KeyBatch, RawValue

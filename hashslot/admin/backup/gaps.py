@@ -15,7 +15,7 @@ from hashslot.admin.backup.copy_origin import CopyRefused
 from hashslot.admin.backup.selection import NameSurvey, iter_names
 from hashslot.admin.backup.source import AOF_ADVICE, RestoreSource, read_manifest
 from hashslot.admin.byte_progress import ignore_progress
-from hashslot.admin.connection import AdminError
+from hashslot.admin.remote.connection import AdminError
 from hashslot.admin.restoring.payloads import UnsupportedKeyError, decode_value, list_rebuild_requests, read_module_name
 from hashslot.admin.restoring.tally import KeyExamples, quote_key
 from hashslot.cluster.slots import key_slot

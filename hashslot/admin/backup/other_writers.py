@@ -14,8 +14,8 @@ from collections.abc import Iterable
 from contextlib import closing, suppress
 
 from hashslot.admin.backup.copy_origin import GIVE_UP_ADVICE, CopyRefused, WriteCounts
-from hashslot.admin.connection import AdminConnection, AdminError
-from hashslot.admin.primaries import Primaries
+from hashslot.admin.remote.connection import AdminConnection, AdminError
+from hashslot.admin.remote.primaries import Primaries
 from hashslot.formats.command_table import get_command_table
 from hashslot.formats.host_port import HostPort
 from hashslot.health.restore_marker import MARKER_KEY

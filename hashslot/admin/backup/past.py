@@ -17,7 +17,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from hashslot.admin.backup.stretches import Stretch, list_stretches
-from hashslot.admin.connection import AdminError
+from hashslot.admin.remote.connection import AdminError
 from hashslot.cluster.slotmap import ALL_SLOTS, bits_to_slots, ranges_to_bits
 from hashslot.cluster.slots import expand_ranges
 from hashslot.health.checks import format_slots

@@ -20,7 +20,7 @@ from pathlib import Path
 from hashslot.admin.backup.past import ShardPast, format_time
 from hashslot.admin.backup.stretches import Stretch
 from hashslot.admin.byte_progress import show_progress
-from hashslot.admin.connection import AdminError
+from hashslot.admin.remote.connection import AdminError
 from hashslot.formats.input_file import BLOCK_BYTES
 from hashslot.node.aof.file_format import CorruptAofError
 from hashslot.node.aof.reader import AofReader, find_cut

@@ -17,9 +17,9 @@ from hashslot.admin.backup.gaps import find_old_name, list_gaps, require_no_gaps
 from hashslot.admin.backup.selection import KeySelection, NameSurvey, format_name
 from hashslot.admin.backup.source import RestoreSource
 from hashslot.admin.byte_progress import ignore_progress, show_progress
-from hashslot.admin.connection import AdminError
-from hashslot.admin.databases import list_used_databases
-from hashslot.admin.primaries import Primaries
+from hashslot.admin.remote.connection import AdminError
+from hashslot.admin.remote.databases import list_used_databases
+from hashslot.admin.remote.primaries import Primaries
 from hashslot.admin.restoring.copies import read_run_ids, require_same_primaries, wait_for_copies
 from hashslot.admin.restoring.inspector import KeyInspector, KeySurvey
 from hashslot.admin.restoring.room import find_shortages, require_room_for_large_values

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from hashslot.admin.connection import AdminError
+from hashslot.admin.remote.connection import AdminError
 from hashslot.admin.restoring.tally import quote_key
 from hashslot.cluster.slots import key_slot
 from hashslot.formats.tag_rules import TagRules

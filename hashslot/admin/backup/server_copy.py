@@ -35,9 +35,9 @@ from hashslot.admin.backup.selection import KeyName, KeySelection, NameSurvey, f
 from hashslot.admin.backup.snapshots import take_snapshot
 from hashslot.admin.backup.source import RestoreSource
 from hashslot.admin.byte_progress import ignore_progress
-from hashslot.admin.connection import AdminError, ErrorReply
-from hashslot.admin.databases import count_databases
-from hashslot.admin.primaries import Primaries, connect_to_primaries
+from hashslot.admin.remote.connection import AdminError, ErrorReply
+from hashslot.admin.remote.databases import count_databases
+from hashslot.admin.remote.primaries import Primaries, connect_to_primaries
 from hashslot.admin.restoring.copies import read_run_ids, require_same_primaries, wait_for_copies
 from hashslot.admin.restoring.inspector import KeyInspector
 from hashslot.admin.restoring.room import has_ttls

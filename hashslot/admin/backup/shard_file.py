@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from hashslot.admin.byte_progress import Advance
-from hashslot.admin.connection import AdminError
+from hashslot.admin.remote.connection import AdminError
 from hashslot.cluster.slots import SlotRange, expand_ranges, key_slot
 from hashslot.formats.input_file import BLOCK_BYTES, InputFile, UnreadableFileError
 from hashslot.gossip.messages import SLOT_COUNT

@@ -21,8 +21,8 @@ from hashslot.admin.backup.past import format_time
 from hashslot.admin.backup.shard_file import ShardFile
 from hashslot.admin.backup.source import RestoreSource
 from hashslot.admin.byte_progress import show_progress
-from hashslot.admin.connection import AdminError
-from hashslot.admin.primaries import Primaries, find_unsettled_slots
+from hashslot.admin.remote.connection import AdminError
+from hashslot.admin.remote.primaries import Primaries, find_unsettled_slots
 from hashslot.health.checks import format_slots
 from hashslot.health.observed import ObservedCluster
 

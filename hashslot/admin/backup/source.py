@@ -12,7 +12,7 @@ from hashslot.admin.backup.manifest import MANIFEST_NAME, BackupManifest, decode
 from hashslot.admin.backup.selection import KeyName, KeySelection, iter_names
 from hashslot.admin.backup.shard_file import ALL_SLOTS, ShardFile, compute_sha256
 from hashslot.admin.byte_progress import Advance, show_progress
-from hashslot.admin.connection import AdminError
+from hashslot.admin.remote.connection import AdminError
 from hashslot.cluster.slots import key_slot
 from hashslot.formats.aof_files import list_later_aof_files
 from hashslot.node.persistence.raw_values import KeyBatch, RawValue, list_batch_records

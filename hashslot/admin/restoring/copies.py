@@ -9,8 +9,8 @@ import time
 from collections.abc import Collection
 
 from hashslot.admin import display
-from hashslot.admin.connection import AdminConnection, AdminError, CommandArg, ErrorReply, raise_first_error
-from hashslot.admin.primaries import Primaries
+from hashslot.admin.remote.connection import AdminConnection, AdminError, CommandArg, ErrorReply, raise_first_error
+from hashslot.admin.remote.primaries import Primaries
 from hashslot.admin.restoring.payloads import build_slot_key
 from hashslot.client.replies import parse_info_fields
 

@@ -11,9 +11,9 @@ from typing import cast
 
 from msgspec import Struct, field
 
-from hashslot.admin.connection import AdminConnection
-from hashslot.admin.databases import has_database
-from hashslot.admin.primaries import Primaries
+from hashslot.admin.remote.connection import AdminConnection
+from hashslot.admin.remote.databases import has_database
+from hashslot.admin.remote.primaries import Primaries
 from hashslot.admin.restoring.payloads import (
     FIELD_EXPIRY_TAGS,
     PLAIN_BYTES,

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from hashslot.admin.connection import AdminError, CommandArg, ErrorReply
-from hashslot.admin.primaries import Primaries
+from hashslot.admin.remote.connection import AdminError, CommandArg, ErrorReply
+from hashslot.admin.remote.primaries import Primaries
 from hashslot.admin.restoring.inspector import PendingKey
 from hashslot.admin.restoring.payloads import UnsupportedKeyError, build_refusal, build_scratch_key, list_rebuild_requests
 from hashslot.admin.restoring.tally import quote_key

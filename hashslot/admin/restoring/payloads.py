@@ -15,8 +15,8 @@ from collections.abc import Iterator
 from functools import cache
 from itertools import chain, count
 
-from hashslot.admin.connection import AdminConnection, AdminError, ErrorReply
-from hashslot.admin.primaries import Primaries
+from hashslot.admin.remote.connection import AdminConnection, AdminError, ErrorReply
+from hashslot.admin.remote.primaries import Primaries
 from hashslot.admin.restoring.listpacks import ENTRY_BYTES, would_crash
 from hashslot.client.replies import parse_info_fields
 from hashslot.cluster.slots import key_slot

@@ -12,7 +12,7 @@ from itertools import accumulate
 
 from msgspec import Struct
 
-from hashslot.admin.connection import AdminConnection, AdminError
+from hashslot.admin.remote.connection import AdminConnection, AdminError
 from hashslot.admin.restoring.inspector import KeySurvey, PendingKey, PendingTable
 from hashslot.client.replies import parse_info_fields
 from hashslot.formats.quantities import format_bytes

@@ -14,8 +14,8 @@ from concurrent.futures import ThreadPoolExecutor
 from itertools import repeat, zip_longest
 from typing import Any
 
-from hashslot.admin.connection import AdminConnection, CommandArg, ErrorReply
-from hashslot.admin.primaries import TRANSIENT_ERRORS
+from hashslot.admin.remote.connection import AdminConnection, CommandArg, ErrorReply
+from hashslot.admin.remote.primaries import TRANSIENT_ERRORS
 from hashslot.admin.restoring.inspector import KeyInspector, PendingKey, PendingTable
 from hashslot.admin.restoring.large_keys import LargeKey
 from hashslot.admin.restoring.payloads import build_refusal, convert_value, is_payload_rejection

@@ -10,9 +10,9 @@ import time
 from collections.abc import Sequence
 from contextlib import closing
 
-from hashslot.admin.connection import AdminConnection, AdminError, NodeUnreachable
-from hashslot.admin.create import ClusterCreator
-from hashslot.admin.remote_cluster import RemoteCluster, query_node
+from hashslot.admin.members.create import ClusterCreator
+from hashslot.admin.remote.connection import AdminConnection, AdminError, NodeUnreachable
+from hashslot.admin.remote.remote_cluster import RemoteCluster, query_node
 from hashslot.cli.console.arguments import SUPPORTED_CLUSTER_COMMANDS, ConsoleError, ConsoleOptions, encode_arguments
 from hashslot.cli.console.connection import ServerUnavailable, build_tls_options
 from hashslot.cli.console.formatting import format_raw
@@ -231,7 +231,7 @@ def _fix(entry: HostPort, options: ConsoleOptions, connect_options: ConnectOptio
 
     Raises: AdminError if `entry` is down.
     """
-    from hashslot.admin.fix import fix_cluster
+    from hashslot.admin.moves.fix import fix_cluster
 
     if _inspect(entry, options, connect_options) == 0:
         return 0

@@ -35,7 +35,7 @@ class ShardResizer:
 
     def add_shard(self, *, replicas: int | None = None, slots: int | None = None) -> NodeHandle:
         """Start a primary and its replicas, move slots to it, and return it."""
-        from hashslot.admin import resizing
+        from hashslot.admin.members import resizing
         from hashslot.health.zones import choose_zones_for_shard
 
         for name, value, limit in (("replicas", replicas, _REPLICAS_MAX), ("slots", slots, SLOT_COUNT)):
@@ -66,7 +66,7 @@ class ShardResizer:
 
     def remove_shard(self, which: NodeName) -> None:
         """Move all slots away from the shard of `which`, and remove its nodes."""
-        from hashslot.admin import resizing
+        from hashslot.admin.members import resizing
         from hashslot.placement.moves import plan_evacuation
 
         shards = self._list_settled_shards("remove a shard")

@@ -22,7 +22,7 @@ from hashslot.testing.parts.topology import NodeName
 from hashslot.testing.parts.writes import WriteGuard
 
 if TYPE_CHECKING:
-    from hashslot.admin.remote_cluster import RemoteCluster
+    from hashslot.admin.remote.remote_cluster import RemoteCluster
     from hashslot.placement.moves import Move
 
 _MIGRATE_TIMEOUT_MS = 20_000
@@ -165,8 +165,8 @@ class SlotMoves:
 
         Raises: OSError, like the other methods of test servers, if a step of the tool fails.
         """
-        from hashslot.admin.connection import AdminError
-        from hashslot.admin.remote_cluster import RemoteCluster
+        from hashslot.admin.remote.connection import AdminError
+        from hashslot.admin.remote.remote_cluster import RemoteCluster
 
         details = self._group.details
         tls = TlsOptions(details.tls, "authority", details.tls_key_password) if details.tls else None
@@ -181,7 +181,7 @@ class SlotMoves:
     def run_moves(self, remote: RemoteCluster, moves: Sequence[Move], method: str = "auto") -> None:
         """Run `moves` with the `method` of `hashslot cluster reshard`, and wait until all nodes know the new owners."""
         from hashslot.admin.interrupt import InterruptHandler
-        from hashslot.admin.slot_mover import MoveOptions, SlotMover, find_atomic_protocol
+        from hashslot.admin.moves.slot_mover import MoveOptions, SlotMover, find_atomic_protocol
 
         if not all(find_atomic_protocol(remote, move) for move in moves):
             method = "classic"  # The test has chosen to emulate a version that has no other, even in synchronous mode.

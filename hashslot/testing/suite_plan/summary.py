@@ -11,17 +11,17 @@ from dataclasses import dataclass, field
 from hashslot.formats.quantities import format_count
 from hashslot.formats.tag_rules import TagRules
 from hashslot.node.settings.target import Target
-from hashslot.plan import wording
 from hashslot.plan.analysis import build_report
-from hashslot.plan.candidates import PREFIX_ALL_KEYS
-from hashslot.plan.groups import describe_operation, format_command
 from hashslot.plan.operations import LoggedOperation
 from hashslot.plan.options import DEFAULT_SHARDS
 from hashslot.plan.problems import BROADCAST, DATABASE, KINDS, SINGLE_NODE, find_database
 from hashslot.plan.records import SCRIPT_CLIENT, LoggedRequest
-from hashslot.plan.report import PlanReport, TagProposal
-from hashslot.plan.text_report import format_doubts, format_proposals, format_title
-from hashslot.plan.workload import WorkloadTotals
+from hashslot.plan.reports import wording
+from hashslot.plan.reports.report import PlanReport, TagProposal
+from hashslot.plan.reports.text_report import format_doubts, format_proposals, format_title
+from hashslot.plan.tagging.candidates import PREFIX_ALL_KEYS
+from hashslot.plan.totals.groups import describe_operation, format_command
+from hashslot.plan.totals.workload import WorkloadTotals
 from hashslot.testing.exploration.attribution.call_sites import LIBRARY_SEPARATOR
 from hashslot.testing.suite_plan.recording import Recording, read_batches
 from hashslot.testing.suite_plan.short_batches import ShortBatches

@@ -20,8 +20,8 @@ import pytest
 from redis.cluster import RedisCluster
 
 from hashslot.admin import display
-from hashslot.admin.connection import AdminConnection, NodeUnreachable
-from hashslot.admin.resharding import parse_slot_list
+from hashslot.admin.moves.resharding import parse_slot_list
+from hashslot.admin.remote.connection import AdminConnection, NodeUnreachable
 from hashslot.client.options import ConnectOptions
 from hashslot.cluster.slots import key_slot
 from hashslot.formats.host_port import HostPort

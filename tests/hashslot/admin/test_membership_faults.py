@@ -5,8 +5,8 @@ import os
 
 import pytest
 
-from hashslot.admin import membership
-from hashslot.admin.create import ClusterCreator
+from hashslot.admin.members import membership
+from hashslot.admin.members.create import ClusterCreator
 from tests.support.admin_tool import run
 from tests.support.faults.admin_faults import discard_first_half, execute, inject, interrupt, kill
 from tests.support.faults.disks import SmallDisk

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from hashslot.admin import resharding
+from hashslot.admin.moves import resharding
 from tests.support.admin_tool import run
 from tests.support.processes.servers import start
 

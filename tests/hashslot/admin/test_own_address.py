@@ -8,8 +8,8 @@ from contextlib import ExitStack, suppress
 import pytest
 from redis import RedisCluster
 
-from hashslot.admin.own_address import find_internal_address
-from hashslot.admin.remote_cluster import RemoteCluster
+from hashslot.admin.remote.own_address import find_internal_address
+from hashslot.admin.remote.remote_cluster import RemoteCluster
 from hashslot.client.options import ConnectOptions
 from hashslot.formats.host_port import HostPort
 from hashslot.health.observed import NodeEntry

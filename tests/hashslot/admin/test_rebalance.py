@@ -12,10 +12,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from hashslot.admin import rebalance_by_load, resharding
-from hashslot.admin.balancer import Balancer
-from hashslot.admin.connection import AdminConnection, parse_host_port
-from hashslot.admin.load_sampler import choose_statistics_setting
+from hashslot.admin.balancing import rebalance_by_load
+from hashslot.admin.balancing.balancer import Balancer
+from hashslot.admin.balancing.load_sampler import choose_statistics_setting
+from hashslot.admin.moves import resharding
+from hashslot.admin.remote.connection import AdminConnection, parse_host_port
 from hashslot.client.options import ConnectOptions
 from hashslot.placement.watch_policy import WatchSettings
 from tests.support.admin_tool import run

@@ -6,8 +6,8 @@ import signal
 
 import pytest
 
-from hashslot.admin.connection import AdminError
-from hashslot.admin.slot_mover import SlotMover
+from hashslot.admin.moves.slot_mover import SlotMover
+from hashslot.admin.remote.connection import AdminError
 from tests.support.admin_tool import run
 from tests.support.faults.admin_faults import execute
 from tests.support.processes.polling import until

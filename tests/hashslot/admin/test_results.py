@@ -6,9 +6,12 @@ import subprocess
 
 import pytest
 
-from hashslot.admin import call, discarded_commands, failover, resharding
-from hashslot.admin.repairer import Repairer
-from hashslot.admin.slot_mover import SlotMover
+from hashslot.admin import call
+from hashslot.admin.discarded import discarded_commands
+from hashslot.admin.members import failover
+from hashslot.admin.moves import resharding
+from hashslot.admin.moves.repairer import Repairer
+from hashslot.admin.moves.slot_mover import SlotMover
 from hashslot.lab.recording import read_frames
 from tests.support.admin_tool import run
 from tests.support.faults.admin_faults import discard_first_half, execute, inject, interrupt, kill

@@ -3,7 +3,7 @@
 import pytest
 from redis import RedisCluster
 
-from hashslot.admin import resizing
+from hashslot.admin.members import resizing
 from tests.support.admin_tool import run
 from tests.support.faults.admin_faults import execute
 

@@ -4,8 +4,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from hashslot.admin import classic_move, slot_mover
-from hashslot.admin.connection import AdminError, ErrorReply
+from hashslot.admin.moves import classic_move, slot_mover
+from hashslot.admin.remote.connection import AdminError, ErrorReply
 
 MOVE = Mock(source="source", target="target", ranges=[(1, 2)])
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from hashslot.admin import membership
+from hashslot.admin.members import membership
 from tests.support.admin_tool import run
 from tests.support.faults.admin_faults import execute
 from tests.support.processes.polling import until

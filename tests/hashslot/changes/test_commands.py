@@ -8,8 +8,8 @@ import subprocess
 
 import pytest
 
-from hashslot.admin import membership
-from hashslot.admin.remote_cluster import RemoteCluster
+from hashslot.admin.members import membership
+from hashslot.admin.remote.remote_cluster import RemoteCluster
 from hashslot.changes import restart
 from hashslot.changes.node_restart import NodeRestart
 from hashslot.gossip.ids import Address

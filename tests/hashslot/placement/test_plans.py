@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from hashslot.admin.connection import AdminError
-from hashslot.admin.resharding import find_source_or_target
+from hashslot.admin.moves.resharding import find_source_or_target
+from hashslot.admin.remote.connection import AdminError
 from hashslot.cluster.topology import TopologyError
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import NodeId

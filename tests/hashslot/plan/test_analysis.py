@@ -16,9 +16,9 @@ from redis.crc import key_slot
 from hashslot import plan
 from hashslot.formats.tag_rules import TagRules
 from hashslot.plan.analysis import build_report
-from hashslot.plan.patterns import KeyPatterns
-from hashslot.plan.sources import WorkloadSource
-from hashslot.plan.workload import WorkloadTotals
+from hashslot.plan.reading.sources import WorkloadSource
+from hashslot.plan.totals.patterns import KeyPatterns
+from hashslot.plan.totals.workload import WorkloadTotals
 from tests.hashslot.plan.logs import write_log
 
 FLAGGED = "#!lua flags=no-writes,no-cluster\nreturn 1"

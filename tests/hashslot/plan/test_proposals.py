@@ -9,8 +9,8 @@ import pytest
 
 from hashslot import plan
 from hashslot.formats.tag_rules import TagRules
-from hashslot.plan import groups
-from hashslot.plan.report import PlanReport
+from hashslot.plan.reports.report import PlanReport
+from hashslot.plan.totals import groups
 from tests.hashslot.plan.logs import write_log
 
 OTHER_LOAD = [f"GET page:{number}" for number in range(300)]

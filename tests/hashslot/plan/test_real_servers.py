@@ -19,9 +19,9 @@ from click.testing import CliRunner
 
 from hashslot import plan
 from hashslot.cli.main import main
-from hashslot.plan import live
+from hashslot.plan.reading import live
+from hashslot.plan.reading.sources import WorkloadSource
 from hashslot.plan.records import LoggedRequest, StoredKey
-from hashslot.plan.sources import WorkloadSource
 from tests.support.certificates import CertificateSet
 from tests.support.processes.cluster import ProcessCluster, key_in_shard
 from tests.support.processes.monitor_logs import record_monitor_log

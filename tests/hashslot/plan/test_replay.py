@@ -15,7 +15,7 @@ from redis.cluster import RedisCluster
 from hashslot import plan
 from hashslot.cluster.slots import key_slot
 from hashslot.plan.records import PlanError
-from hashslot.plan.replay import LogReplay, ReplayStats
+from hashslot.plan.replaying.replay import LogReplay, ReplayStats
 from tests.hashslot.plan.logs import write_log
 from tests.support.processes.cluster import ProcessCluster, key_in_shard
 from tests.support.processes.servers import start

@@ -17,12 +17,12 @@ from hypothesis import strategies as st
 
 from hashslot.formats.tag_rules import TagRules
 from hashslot.node.text.quoting import quote_bytes
-from hashslot.plan.files import split_lines
-from hashslot.plan.monitor_log import split_quoted
 from hashslot.plan.operations import group_operations
+from hashslot.plan.reading.files import split_lines
+from hashslot.plan.reading.monitor_log import split_quoted
+from hashslot.plan.reading.sources import WorkloadSource
 from hashslot.plan.records import SCRIPT_CLIENT, KeyCount, LoggedRequest, PlanError, SlotStatistics, StoredKey, TracedRequest
-from hashslot.plan.sources import WorkloadSource
-from hashslot.plan.workload import WorkloadTotals
+from hashslot.plan.totals.workload import WorkloadTotals
 from tests.hashslot.plan.logs import format_log
 
 LOG = format_log("SET café 'a \"b\" c'", "[2 [::1]:5000] GET ' '", "[0 lua] get x", "[0 unix:/tmp/my redis.sock] PING")

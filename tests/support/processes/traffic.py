@@ -7,7 +7,7 @@ import time
 from collections import defaultdict
 from itertools import accumulate, count
 
-from hashslot.admin.connection import AdminConnection, parse_host_port
+from hashslot.admin.remote.connection import AdminConnection, parse_host_port
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import Redirection, parse_redirection
 from hashslot.health.observed import parse_nodes_reply

@@ -26,8 +26,8 @@ from hashslot import plan
 from hashslot.formats.tag_rules import TagRules
 from hashslot.plan.operations import group_operations
 from hashslot.plan.problems import find_problems
-from hashslot.plan.replay import LogReplay
-from hashslot.plan.sources import WorkloadSource
+from hashslot.plan.reading.sources import WorkloadSource
+from hashslot.plan.replaying.replay import LogReplay
 from tests.support.processes.cluster import ProcessCluster
 from tests.support.processes.environments import ensure_node_modules, ensure_python_environment, is_installed
 from tests.support.processes.monitor_logs import record_monitor_log

@@ -14,10 +14,10 @@ from click.testing import CliRunner, Result
 from greenlet import getcurrent
 
 import hashslot.admin
-from hashslot.admin import connection as admin_connection
 from hashslot.admin.cli import cluster as cluster_command
-from hashslot.admin.connection import AdminConnection, AdminError, NodeUnreachable
-from hashslot.admin.remote_cluster import RemoteCluster, all_nodes_agree
+from hashslot.admin.remote import connection as admin_connection
+from hashslot.admin.remote.connection import AdminConnection, AdminError, NodeUnreachable
+from hashslot.admin.remote.remote_cluster import RemoteCluster, all_nodes_agree
 from hashslot.client.options import ConnectOptions
 from hashslot.cluster.failover import replica_migration
 from hashslot.cluster.slots import key_slot

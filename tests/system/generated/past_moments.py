@@ -10,7 +10,7 @@ from unittest.mock import patch
 
 from hashslot.admin.backup.aof_source import open_files
 from hashslot.admin.byte_progress import ignore_progress
-from hashslot.admin.connection import AdminError
+from hashslot.admin.remote.connection import AdminError
 from hashslot.admin.restoring.payloads import decode_value
 from hashslot.node.commands.server.debug import compute_value_digest
 from hashslot.node.persistence.raw_values import list_batch_records

@@ -5,7 +5,8 @@ from __future__ import annotations
 from types import SimpleNamespace
 
 from deploy.image import members
-from hashslot.admin import fix, synchronous
+from hashslot.admin.members import synchronous
+from hashslot.admin.moves import fix
 from hashslot.cluster import catalog, epochs, roles
 from hashslot.cluster.failover import copies, isolated_primary, lease_lengths, restarts
 from hashslot.cluster.ownership import claims

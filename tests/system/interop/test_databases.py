@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from hashslot.admin import classic_move
+from hashslot.admin.moves import classic_move
 from tests.support import tools
 from tests.support.admin_tool import run
 from tests.support.processes.cluster import ProcessCluster

@@ -12,7 +12,7 @@ from unittest.mock import Mock
 import pytest
 
 from hashslot.admin.backup.past import ClusterPast
-from hashslot.admin.connection import AdminError
+from hashslot.admin.remote.connection import AdminError
 from hashslot.cluster.slotmap import bits_to_slots
 from hashslot.cluster.slots import key_slot, slots_to_ranges
 from hashslot.node.aof.directory import AofDirectory

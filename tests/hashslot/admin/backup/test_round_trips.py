@@ -11,7 +11,7 @@ from itertools import pairwise
 
 import pytest
 
-from hashslot.admin.connection import AdminConnection
+from hashslot.admin.remote.connection import AdminConnection
 from hashslot.node.persistence import raw_values
 from tests.hashslot.admin.backup.datasets import LIBRARY, connect, fill, read_all
 from tests.support.admin_tool import run

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from hashslot.node.persistence import raw_values
-from hashslot.plan.sources import WorkloadSource
+from hashslot.plan.reading.sources import WorkloadSource
 from tests.hashslot.admin.backup.datasets import LIBRARY, read_all
 from tests.support.admin_tool import run
 

@@ -11,7 +11,7 @@ import pytest
 
 from hashslot.admin.backup import dumps, server_copy
 from hashslot.admin.backup.other_writers import OtherWriters
-from hashslot.admin.connection import AdminConnection
+from hashslot.admin.remote.connection import AdminConnection
 from hashslot.client.options import ConnectOptions
 from hashslot.formats.host_port import HostPort
 from hashslot.health.restore_marker import MARKER_KEY

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from hashslot.admin import connection
 from hashslot.admin.backup import commands
+from hashslot.admin.remote import connection
 from hashslot.admin.restoring import payloads, writer
 from hashslot.cli.main import main
 from hashslot.client.options import ConnectOptions

@@ -13,7 +13,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from hashslot.admin.connection import AdminConnection, NodeUnreachable, parse_host_port
+from hashslot.admin.remote.connection import AdminConnection, NodeUnreachable, parse_host_port
 from hashslot.cli.console import latency
 from hashslot.cli.console.arguments import OPTION_NAMES, ConsoleError, parse_arguments
 from hashslot.cli.console.session import ConsoleSession

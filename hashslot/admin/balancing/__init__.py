@@ -1,0 +1,1 @@
+"""Measure the load of a running cluster, and balance it."""

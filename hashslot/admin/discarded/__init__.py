@@ -1,0 +1,1 @@
+"""List, restore and dismiss the keys that nodes have discarded."""

@@ -1,0 +1,1 @@
+"""Form a cluster, and change its nodes and their roles."""

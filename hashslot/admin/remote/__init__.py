@@ -1,0 +1,1 @@
+"""Connect to the nodes of a running cluster, and query them."""

@@ -1,0 +1,1 @@
+"""Read a workload from logs, tables, data files and running servers."""

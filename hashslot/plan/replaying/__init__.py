@@ -1,0 +1,1 @@
+"""Replay a log on a cluster."""

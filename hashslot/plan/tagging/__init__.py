@@ -1,0 +1,1 @@
+"""Propose hash tags, and measure their effects."""

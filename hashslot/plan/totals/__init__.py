@@ -1,0 +1,1 @@
+"""Add up a workload by key, pattern, problem and shard."""

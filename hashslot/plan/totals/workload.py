@@ -1,0 +1,229 @@
+"""Add up the records of sources: the load of each key and slot, and the problems. No I/O. Hot: runs once per request."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from functools import cached_property, lru_cache
+
+from hashslot.admin.balancing.load_sampler import BYTES_IN, KEY_COUNT, MEMORY_BYTES
+from hashslot.cluster.slots import key_slot
+from hashslot.formats.tag_rules import TagRules
+from hashslot.node.settings.target import Target
+from hashslot.plan.acceptance import AcceptedProblems
+from hashslot.plan.operations import SCRIPT_COMMANDS, LoggedOperation, group_operations
+from hashslot.plan.problems import CHECKED_WITH_ONE_KEY, DATABASE, SLOT_KINDS, find_database, find_problems
+from hashslot.plan.reading.sources import WorkloadSource
+from hashslot.plan.records import SCRIPT_CLIENT, KeyCount, PlanError, SlotStatistics, SourceRecord, StoredKey, TracedRequest
+from hashslot.plan.refusals import find_refusals
+from hashslot.plan.totals.groups import OperationGroups, format_command
+from hashslot.plan.totals.key_table import MAX_KEYS, KeyTable, SeenKeys, SlotTotals, create_slot_totals
+
+WORKING = ""
+"""The kind of the groups of operations whose keys share a slot now. New hash tags must not separate those."""
+SLOT_METRICS = {"bytes": BYTES_IN, "keys": KEY_COUNT, "memory": MEMORY_BYTES}
+"""The metrics that CLUSTER SLOT-STATS has too, with their names there."""
+_WORKING_SAMPLED_FROM = 2000
+_WORKING_SAMPLE_STEP = 17
+_RECORDS_PER_TRIM = 128
+
+
+@dataclass(slots=True)
+class CheckCoverage:
+    """What the checked requests include, as far as that limits the verdict.
+
+    Attributes:
+        formats: The formats of the sources that had requests.
+        orphaned_commands: The commands of scripts whose call is not in the log.
+        unix_transactions: The transactions over a Unix socket. `unix_problems` of them seem to span slots.
+    """
+
+    formats: set[str] = field(default_factory=set)
+    has_keys: bool = False
+    has_scripts: bool = False
+    orphaned_commands: int = 0
+    unix_transactions: int = 0
+    unix_problems: int = 0
+
+
+class WorkloadTotals:
+    """The sum of any number of sources, with keys placed as if they had the hash `tags`.
+
+    Attributes:
+        checked: The part of the `requests` whose commands are known, unlike those of a key list.
+        duration_s: The time that the longest log covers.
+    """
+
+    def __init__(
+        self,
+        tags: TagRules,
+        max_keys: int = MAX_KEYS,
+        on_problem: Callable[[str, LoggedOperation, LoggedOperation], None] | None = None,
+        accept: Iterable[str] = (),
+        target: Target | None = None,
+    ) -> None:
+        """Create empty totals of a workload's requests, keys and problems. Counts are exact for up to `max_keys` keys.
+
+        The problems that match the rules `accept` are only counted. For any other, `on_problem` receives its kind, the
+        operation, and the part of it that has the problem. Each request that `target` refuses is a problem too.
+
+        Raises: PlanError if a rule is invalid.
+        """
+        self.tags, self._on_problem, self.accepted = tags, on_problem, AcceptedProblems(accept)
+        self.target = target
+        self.coverage = CheckCoverage()
+        self.find_slot = lru_cache(4096)(tags.find_slot) if tags.rules else key_slot
+        self.keys = KeyTable(self.find_slot, max_keys)
+        self.groups = OperationGroups()
+        self.checked = self._listed = 0
+        self.duration_s = 0.0
+        self.unnamed = create_slot_totals()
+        """The totals of keys whose names are unknown."""
+        self.saved_statistics: SlotStatistics | None = None
+        """The last slot statistics that came with the slots of a cluster's primaries."""
+        self._working_count = 0
+
+    @property
+    def requests(self) -> int:
+        """The requests that clients sent. MULTI and EXEC count, and the commands that a script runs do not."""
+        return self.checked + self._listed
+
+    @property
+    def has_skipped_working(self) -> bool:
+        """Whether operations without a problem have become so many that only a sample of them is still recorded."""
+        return self._working_count >= _WORKING_SAMPLED_FROM
+
+    @cached_property
+    def _sized_keys(self) -> SeenKeys:
+        """The keys whose size a trace has given. The table of keys is not enough: it drops most of a large trace."""
+        return SeenKeys()
+
+    def add_source(self, source: WorkloadSource) -> None:
+        """Read the whole file or server `source`, and add its requests and keys to these totals.
+
+        Raises: PlanError if it cannot be read or understood.
+        """
+        checked = self.checked
+        try:
+            self.add_records(source.read(), source.name)
+        except PlanError as error:
+            raise source.locate_error(error) from None
+        if self.checked > checked:
+            self.coverage.formats.add(source.format)
+
+    def add_records(self, records: Iterable[SourceRecord], source: str, *, ran_on_cluster: bool = False) -> None:
+        """Add the requests, keys and statistics in `records`, read from `source`, to the workload's totals.
+
+        Requests that already `ran_on_cluster` are checked only against the restrictions of the target service.
+
+        Raises: PlanError if a request lacks the arguments that hold its keys.
+        """
+        first_s = last_s = None
+        for number, item in enumerate(group_operations(records)):
+            if not number % _RECORDS_PER_TRIM:
+                self.keys.trim()
+            if isinstance(item, LoggedOperation):
+                last_s = item.request.time_s
+                first_s = first_s or last_s
+                self._add_operation(item, source, ran_on_cluster)
+            elif isinstance(item, KeyCount):
+                usage = self.keys.usage[item.key]
+                usage.uses += item.requests
+                usage.requests += item.requests
+                self._listed += item.requests
+                if isinstance(item, TracedRequest) and item.size and self._sized_keys.add(item.key):
+                    usage.memory += item.size
+            elif isinstance(item, StoredKey):
+                self.keys.usage[item.key].memory += item.memory
+                if item.database and not self.accepted.accept(DATABASE, "", [item.key]):
+                    self.groups.add(DATABASE, None, [item.key], source, item.database)
+            elif isinstance(item, SlotStatistics):
+                self._add_statistics(item)
+        self.keys.trim()
+        if first_s and last_s and math.isfinite(last_s - first_s):
+            self.duration_s = max(self.duration_s, last_s - first_s)
+
+    def _add_operation(self, operation: LoggedOperation, source: str, ran_on_cluster: bool) -> None:
+        """Add `operation` to the usage of its keys, and record any problems that it would have on a cluster.
+
+        Its load is attributed to the slot of its first key.
+        """
+        request, keys = operation.request, operation.keys
+        if request.client == SCRIPT_CLIENT:
+            self.coverage.orphaned_commands += 1
+            return
+        if self.target is not None:
+            self._check_target(self.target, operation, source)
+        count, size = 1, len(b"".join(request.args))
+        if len(keys) != 1 or request.database or operation.name in CHECKED_WITH_ONE_KEY:
+            if operation.name == "multi":
+                count = operation.request_count
+                size += len(b"EXEC")
+                for part in operation.parts or ():
+                    size += len(b"".join(part.request.args))
+                    if part.parts is not None:
+                        self.coverage.has_scripts = True
+            keys = operation.list_used_keys()
+            if not ran_on_cluster:
+                self._check(operation, keys, source)
+            for key in keys[1:]:
+                self.keys.usage[key].uses += count
+        self.checked += count
+        if keys:
+            usage = self.keys.usage[keys[0]]
+            self.coverage.has_keys = True
+            usage.uses += count
+            usage.requests += count
+            usage.bytes += size
+
+    def _check_target(self, target: Target, operation: LoggedOperation, source: str) -> None:
+        """Record a problem for each command in `operation` that the managed service `target` would refuse."""
+        for kind, culprit, keys in find_refusals(target, operation):
+            if not self.accepted.accept(kind, format_command(culprit), keys):
+                self.groups.add(kind, culprit, keys, source)
+                if self._on_problem is not None:
+                    self._on_problem(kind, culprit if culprit.request.client != SCRIPT_CLIENT else operation, culprit)
+
+    def _check(self, operation: LoggedOperation, keys: list[bytes], source: str) -> None:
+        """Find and record the problems that `operation`, which uses `keys`, would have on a cluster, once per kind.
+
+        Multi-key operations that would work are sampled too, so that proposed hash tags do not break them.
+        """
+        is_working = len(keys) > 1 or (bool(operation.watched) and set(operation.watched) != set(keys))
+        is_unix = operation.name == "multi" and operation.request.client[:5] == b"unix:"
+        if is_unix:
+            self.coverage.unix_transactions += 1
+        elif operation.name in SCRIPT_COMMANDS:
+            self.coverage.has_scripts = True
+        added = set()
+        for kind, culprit, concerned in find_problems(operation, keys, self.find_slot):
+            is_working = is_working and kind not in SLOT_KINDS
+            if (self.accepted and self.accepted.accept(kind, format_command(culprit), concerned)) or kind in added:
+                continue
+            added.add(kind)
+            self.groups.add(kind, culprit, concerned, source, find_database(operation) if kind == DATABASE else 0)
+            self.coverage.unix_problems += is_unix and kind in SLOT_KINDS
+            if self._on_problem is not None:
+                self._on_problem(kind, operation, culprit)
+        if is_working:
+            self._working_count += 1
+            if self._working_count < _WORKING_SAMPLED_FROM or not self._working_count % _WORKING_SAMPLE_STEP:
+                self.groups.add(WORKING, operation, [*keys, *operation.watched], source)
+
+    def _add_statistics(self, statistics: SlotStatistics) -> None:
+        """Add the per-slot load in `statistics` to the workload, as load whose key names are unknown."""
+        if statistics.slots:
+            self.saved_statistics = statistics
+        for metric, name in SLOT_METRICS.items():
+            if name in statistics.costs:
+                self.unnamed[metric] = _add_lists(self.unnamed[metric], statistics.costs[name])
+
+    def add_unnamed(self, totals: SlotTotals) -> SlotTotals:
+        """Return the per-slot `totals` plus `unnamed`, the load of the keys whose names are unknown."""
+        return {metric: _add_lists(values, self.unnamed[metric]) for metric, values in totals.items()}
+
+
+def _add_lists(first: Iterable[float], second: Iterable[float]) -> list[float]:
+    """Add `first` and `second` element by element."""
+    return [one + other for one, other in zip(first, second, strict=True)]
