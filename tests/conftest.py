@@ -12,8 +12,7 @@ from pathlib import Path
 import pytest
 import redis.utils
 
-from deploy.build_native import is_outdated
-from hashslot.node.native.choice import ENGINE, NATIVE
+from hashslot.node.native.choice import ENGINE
 from hashslot.node.types.documents.json import OPEN_DOCUMENTS
 from tests.support import tiers
 from tests.support.certificates import good
@@ -43,9 +42,7 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Refuse to run if the compiled native engine is older than its sources, and prepare the process."""
-    if NATIVE and is_outdated():
-        raise pytest.UsageError("the native engine is older than its sources: python deploy/build_native.py")
+    """Prepare the process."""
     if config.option.timeout is None:
         config.option.timeout = scale_timeout(float(config.getini("timeout")))
     # The servers that tests start must not record themselves in the user's home.

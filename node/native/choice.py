@@ -6,11 +6,11 @@ Both give the same replies, and every command is defined in Python. `HASHSLOT_NA
 Only `Node` and `NodeServer`, which put the parts of a node together, test `NATIVE`. Other modules use `prefer_native`.
 """
 
-from __future__ import annotations
-
 import os
 import sys
-from collections.abc import Callable, Mapping
+import zlib
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from importlib import import_module
 from pathlib import Path
 
@@ -61,6 +61,25 @@ def _explain_import_failure(directory: Path, error: ImportError) -> str:
     return "it has not been built (see CONTRIBUTING.md for the build command)"
 
 
+def require_current_build(sources: Iterable[str], root: Path) -> None:
+    """Check that the engine's `sources`, each as PATH=CRC32 below `root`, are unchanged.
+
+    In an installed copy, only Python files are read. The others cannot be compiled there, and would delay each start.
+
+    Raises: ImportError if one has changed, because the engine would run its old code.
+    """
+    is_checkout = (root / "node").is_symlink()
+    for source in sources:
+        name, _, checksum = source.partition("=")
+        if not is_checkout and not name.endswith(".py"):
+            continue
+        with suppress(FileNotFoundError), open(os.path.join(root, name), "rb", buffering=0) as file:
+            if str(zlib.crc32(file.read())) != checksum:
+                raise ImportError(
+                    f"{name} has changed since the native engine was built. Rebuild it with: python deploy/build_native.py"
+                )
+
+
 FALLBACK_REASON = find_fallback_reason(os.environ)
 """Why the Python engine is in use; "" if the native engine is."""
 
@@ -69,20 +88,17 @@ NATIVE = not FALLBACK_REASON
 
 if NATIVE:
     _core = import_module(_MODULE)
-    bind_engine(getattr(_core, "BOUNDARY", "OLDER_BUILD=1"))
-    use_compiled_modules(frozenset(getattr(_core, "COMPILED_MODULES", ())), str(_core.__file__))
+    # A build that does not list its sources is older than this file.
+    require_current_build(getattr(_core, "SOURCES", ["node/native/choice.py="]), _NATIVE_DIRECTORY.parents[1])
+    bind_engine(_core.BOUNDARY)
+    use_compiled_modules(frozenset(_core.COMPILED_MODULES), str(_core.__file__))
 
 ENGINE = "native" if NATIVE else f"python ({FALLBACK_REASON})"
 """The engine's name for display: `native`, or `python` with the reason."""
 
 
 def prefer_native[T](name: str, fallback: T) -> T:
-    """Return the native engine's function or class `name`, or `fallback` on the Python engine.
-
-    Raises: ImportError if the native engine was built before it had `name`.
-    """
-    if NATIVE and not hasattr(_core, name):
-        raise ImportError(f"The native engine was built without {name}. Rebuild it with: python deploy/build_native.py")
+    """Return the native engine's function or class `name`, or `fallback` on the Python engine."""
     chosen: T = getattr(_core, name) if NATIVE else fallback
     return chosen
 

@@ -18,6 +18,8 @@ KIND_JSON: int
 
 BOUNDARY: str
 """What the engine was compiled for, as `boundary.bind_engine` takes it."""
+SOURCES: list[str]
+"""PATH=CRC32 for each file that the engine was built from."""
 COMPILED_MODULES: list[str]
 """The Python modules whose compiled form is in this library (node/native/compiled_modules.py)."""
 

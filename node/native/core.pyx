@@ -10,9 +10,11 @@ from hashslot.node.native.compiled_modules import use_compiled_modules
 cdef extern from "generated/names.h":
     const char *BOUNDARY_DEFINITIONS
     const char *COMPILED_MODULE_NAMES
+    const char *SOURCE_CHECKSUMS
 
 BOUNDARY = BOUNDARY_DEFINITIONS.decode()
 COMPILED_MODULES = COMPILED_MODULE_NAMES.decode().split()
+SOURCES = SOURCE_CHECKSUMS.decode().split()
 
 cdef list units = [
     f"{__package__}.units.{name}"

@@ -1,8 +1,7 @@
 """Which engine is selected, and the reason that is reported when it is not the native one."""
 
-from __future__ import annotations
-
 import sys
+import zlib
 from pathlib import Path
 
 import pytest
@@ -67,8 +66,16 @@ def test_hashslot_native_1_fails_without_the_native_engine(tmp_path: Path) -> No
     assert raised.value.name == MISSING
 
 
-def test_outdated_build_is_reported_with_the_command_that_rebuilds_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(choice, "NATIVE", True)
-    monkeypatch.setattr(choice, "_core", object(), raising=False)
-    with pytest.raises(ImportError, match=r"built without newer_function\. Rebuild it"):
-        choice.prefer_native("newer_function", len)
+def test_edited_source_is_reported_with_the_command_that_rebuilds_the_engine(tmp_path: Path) -> None:
+    (tmp_path / "handler.py").write_bytes(b"old")
+    sources = ["not_in_the_wheel.c=1", f"handler.py={zlib.crc32(b'old')}"]
+    choice.require_current_build(sources, tmp_path)
+    (tmp_path / "handler.py").write_bytes(b"new")
+    with pytest.raises(ImportError, match=r"handler\.py has changed .* Rebuild it with: python deploy/build_native"):
+        choice.require_current_build(sources, tmp_path)
+
+
+@pytest.mark.skipif(not choice.NATIVE, reason="needs the native engine")
+def test_engine_lists_its_handlers_and_its_c_files_among_its_sources() -> None:
+    names = {source.partition("=")[0] for source in choice.prefer_native("SOURCES", [])}
+    assert {"node/commands/strings/commands.py", "cluster/synchronous/commits.py", "node/native/net/execute.c"} <= names
