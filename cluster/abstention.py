@@ -10,8 +10,6 @@ them back. Here the node *abstains* until a save succeeds. The invariant: **it r
 A synchronous primary that abstains, or cannot write its AOF, is replaced by a replica that can (`isolated_primary.py`).
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from hashslot.cluster.core import ClusterCore, SavedView

@@ -16,8 +16,6 @@ Versions order only the changes of one cluster. Two rules keep any other catalog
   cluster. Such definitions last only if the cluster has committed none.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from functools import lru_cache
 from zlib import crc32

@@ -5,8 +5,6 @@
 `operations.py` implements the administrative CLUSTER subcommands.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """The records of keys that a node has dropped without handing them over. Nodes write them, and the admin tool reads them."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 from msgspec import Struct

@@ -4,8 +4,6 @@ The machine's decisions depend on the node's data, above all on the replication 
 before each transition, so that no caller has to remember it. It also decides which ticks the machine needs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Protocol
 

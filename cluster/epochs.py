@@ -12,8 +12,6 @@ slightly larger steps, which no node cares about. Collisions remain possible wit
 nodes that disagree about the membership. They are resolved by Redis's rule (`resolve_collision`).
 """
 
-from __future__ import annotations
-
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
 from hashslot.cluster.failover import lease

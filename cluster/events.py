@@ -3,8 +3,6 @@
 Effects are returned as an ordered list. `Persist` comes before every message that depends on the state it saves.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from hashslot.gossip.events import (

@@ -6,8 +6,6 @@ it accepts writes again: it may have been replaced, and the other nodes need tim
 also needs a confirmed sync epoch (`sync_epochs.py`).
 """
 
-from __future__ import annotations
-
 from hashslot.cluster import abstention
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level, StateChanged

@@ -4,8 +4,6 @@ A tick only sends pings that are due and ends waits. While there is no wait, the
 `ClusterMachine.idle_until_ms`. Any event that starts one resets that time.
 """
 
-from __future__ import annotations
-
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.failover import lease, lease_lengths
 from hashslot.cluster.failover.failover_state import ChallengeStage

@@ -4,8 +4,6 @@ It combines the gossip state machine (links, members, failure detection) with th
 epochs and the cluster state. It uses no socket, file or clock; `node/net/cluster_bus/bus.py` applies its effects.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 
 from msgspec.structs import replace

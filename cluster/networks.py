@@ -5,8 +5,6 @@ container host, then clients in other containers are sent to themselves. A clien
 is on, so `cluster-internal-networks` lists the addresses that are internal.
 """
 
-from __future__ import annotations
-
 import ipaddress
 
 from msgspec import Struct

@@ -4,8 +4,6 @@ Each operation returns the effects to apply. If it is refused, it raises `Cluste
 nothing. Slot arguments are parsed and validated beforehand by `cluster/slots.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Sequence
 from ipaddress import ip_address
 

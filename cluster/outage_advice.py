@@ -3,8 +3,6 @@
 `outages.py` finds the reason. Starting the awaited nodes is always the first remedy, because it loses nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import Enum, StrEnum
 

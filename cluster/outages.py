@@ -4,8 +4,6 @@ The log, INFO, `hashslot cluster check` and `hashslot status` all use `find_outa
 it returns the one that an operator must end first. `outage_advice.py` has the remedies.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Forward pub/sub messages to the other nodes."""
 
-from __future__ import annotations
-
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import SendLightMessages
 from hashslot.gossip.events import LinkId

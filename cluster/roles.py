@@ -1,7 +1,5 @@
 """Track which nodes are primaries and which replicate whom, and change this node's own role."""
 
-from __future__ import annotations
-
 from hashslot.cluster import epochs
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import DataDropped, Level, RoleChanged

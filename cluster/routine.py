@@ -8,8 +8,6 @@ Any full step and any ping with news ends the routine, and a later tick begins a
 time has passed must therefore appear in `idle.is_waiting` or in `can_begin`.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from hashslot.cluster import idle

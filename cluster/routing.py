@@ -3,8 +3,6 @@
 The checks run in the order of Redis 7.2's `getNodeByQuery`, and the texts are its error replies.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from enum import Enum
 from functools import lru_cache

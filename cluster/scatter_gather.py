@@ -13,8 +13,6 @@ The keys of a slot that is migrating key by key are on two nodes. They take thre
 If one of them fails, the slot starts again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import Enum
 

@@ -1,7 +1,5 @@
 """The settings of a node's cluster state machine. They are immutable, and replaced as a whole when one changes."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 from msgspec.structs import force_setattr
 

@@ -11,8 +11,6 @@ The map also says why a slot is assigned to its owner, which decides what this n
 - *hinted*: unclaimed, and only an operator's SETSLOT NODE has named the owner.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from msgspec import Struct, field

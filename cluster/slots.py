@@ -3,8 +3,6 @@
 Defined in Redis's cluster specification ("Key distribution model", "Hash tags") and on the CLUSTER command pages.
 """
 
-from __future__ import annotations
-
 import re
 from binascii import crc_hqx
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -3,8 +3,6 @@
 Nodes that start from such a plan know each other at once, with no wait for handshakes, elections or resharding.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec import Struct

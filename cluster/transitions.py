@@ -1,7 +1,5 @@
 """The check that every state machine in this package makes when it changes its stage."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from enum import Enum
 

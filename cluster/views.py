@@ -8,8 +8,6 @@ The formats follow the CLUSTER command pages of Redis 7.2. Details that those le
 valkey-server 9.1.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from enum import Enum
 from functools import lru_cache

@@ -4,8 +4,6 @@ The server is therefore PID 1, and receives the container engine's SIGTERM direc
 docs/containers.md lists the commands and variables.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

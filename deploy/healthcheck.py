@@ -15,8 +15,6 @@ The script uses plain sockets so that a check costs one short interpreter start:
 CPU than the idle node itself.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import sys

@@ -6,8 +6,6 @@ validated before it can reach nodes.conf, and any input yields either a message 
 The format is Redis's, version 1 (`cluster_legacy.h` in Redis and Valkey).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from struct import Struct
 from struct import error as StructError

@@ -1,7 +1,5 @@
 """The ping extension that describes the sender's copy of its shard's data. `cluster/failover/copies.py` has the rules."""
 
-from __future__ import annotations
-
 from struct import Struct as Layout
 
 from msgspec import Struct

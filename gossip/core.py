@@ -4,8 +4,6 @@ The rules are functions of a `GossipCore` in `cron.py`, `heartbeats.py`, `handsh
 `gossip_section.py` and `hostnames.py`. `machine.py` passes each event to them.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec import Struct

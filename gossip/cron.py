@@ -6,8 +6,6 @@ paused machine) may not have been the only one, so at most half a node timeout o
 other nodes.
 """
 
-from __future__ import annotations
-
 from hashslot.gossip import handshake, heartbeats, verification
 from hashslot.gossip.core import GossipCore
 from hashslot.gossip.events import Level

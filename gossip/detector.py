@@ -10,8 +10,6 @@ In a partial partition, the majority's view overrides this node's own where that
 - A node that still cannot reach a failed voter lowers FAIL to PFAIL once a majority reaches that voter again.
 """
 
-from __future__ import annotations
-
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import FAIL, PFAIL, REPLICA, Member
 

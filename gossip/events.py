@@ -3,8 +3,6 @@
 Effects must be applied in order. If a `Persist` fails, the effects after it must not be applied.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 
 from msgspec import Struct

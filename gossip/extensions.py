@@ -3,8 +3,6 @@
 Extensions of unknown types are preserved unchanged.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import lru_cache
 from struct import Struct

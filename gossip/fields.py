@@ -1,7 +1,5 @@
 """Validate, encode and decode the fields of bus messages: IDs, addresses, names and hashslot's packed extensions."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from ipaddress import ip_address

@@ -5,8 +5,6 @@ PONG time is ignored if it is more than slightly in the future. A new address is
 unreachable at its known one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from hashslot.gossip import handshake

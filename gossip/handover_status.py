@@ -3,8 +3,6 @@
 `cluster/ownership/` has the rules. A status describes its sender's state, so a lost or repeated one is harmless.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable
 from itertools import pairwise

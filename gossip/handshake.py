@@ -15,8 +15,6 @@ A MEET overrides this node's ban of a forgotten node, as in Redis, but the bans 
 Redis then drops the MEET. Here it takes effect when those bans have ended.
 """
 
-from __future__ import annotations
-
 from hashslot.gossip import verification
 from hashslot.gossip.core import GossipCore
 from hashslot.gossip.events import Level

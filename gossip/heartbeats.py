@@ -11,8 +11,6 @@ asked for gossip, in case this node has missed something.
 Any change or late answer ends the steady state. A failure therefore has the full rate back long before its timeout.
 """
 
-from __future__ import annotations
-
 from hashslot.gossip.core import GossipCore
 from hashslot.gossip.detector import count_reports
 from hashslot.gossip.members import FAIL, HANDSHAKE, NOADDR, PFAIL, BusLink, Member

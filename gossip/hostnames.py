@@ -8,8 +8,6 @@ A DNS answer may be out of date, and the address may belong to another node or c
 which `verification.py` adopts if the member itself answers there.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Node IDs, shard IDs and addresses: the basic types of the gossip and cluster layers."""
 
-from __future__ import annotations
-
 from typing import NewType, Protocol
 
 from msgspec import Struct

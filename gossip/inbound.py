@@ -1,7 +1,5 @@
 """Handle messages from inbound links, whose sender is unproven: answer pings, and have their news verified."""
 
-from __future__ import annotations
-
 from hashslot.gossip import gossip_section, handshake, verification
 from hashslot.gossip.core import GossipCore
 from hashslot.gossip.members import FAIL, PFAIL, BusLink, Member

@@ -3,8 +3,6 @@
 `cluster/startup/inquiry.py` has the rules.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from hashslot.gossip.fields import unpack_extension

@@ -1,7 +1,5 @@
 """The interface that the gossip layer needs from the cluster layer. Gossip does not interpret slot claims."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from hashslot.gossip.copy_status import CopyStatus

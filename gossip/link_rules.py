@@ -1,7 +1,5 @@
 """The treatment of each kind of bus message on a link in each state. `verification.py` explains why."""
 
-from __future__ import annotations
-
 from enum import Enum
 
 from hashslot.gossip.members import LinkState

@@ -13,8 +13,6 @@ from a party that can intercept it.
 Each step is a MODULE message with a blank header. Redis and Valkey ignore that as the first message of a link.
 """
 
-from __future__ import annotations
-
 import hmac
 from enum import IntEnum
 

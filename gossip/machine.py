@@ -9,8 +9,6 @@ messages on outbound links are trusted to come from their sender; those on inbou
 `link_rules.py` has the table.
 """
 
-from __future__ import annotations
-
 from hashslot.gossip import cron, gossip_section, handshake, inbound, verification
 from hashslot.gossip.core import GossipCore
 from hashslot.gossip.detector import can_clear_fail, is_own_primary_reported

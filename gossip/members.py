@@ -9,8 +9,6 @@ Flags are stored as plain ints, because they are tested for every member up to t
     NOADDR     set when a different node answers at the address; cleared when a new address is learned
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from enum import IntEnum
 

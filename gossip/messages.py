@@ -3,8 +3,6 @@
 The protocol is Redis's cluster bus, version 1 (`cluster_legacy.h` in Redis and Valkey).
 """
 
-from __future__ import annotations
-
 from enum import IntEnum, IntFlag
 from functools import lru_cache
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Collect the effects of one step in a safe order: no message is sent before the state it depends on is saved."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hashslot.gossip.events import CloseLink, GossipEffect, Level, LinkId, Log, Persist, SendMessage

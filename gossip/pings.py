@@ -6,8 +6,6 @@ members ping each other, each one is still mentioned to each other one as often 
 and a node's traffic grows linearly with the cluster size, not quadratically.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from functools import lru_cache
 

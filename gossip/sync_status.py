@@ -4,8 +4,6 @@
 is harmless.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import Annotated
 

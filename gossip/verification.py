@@ -26,8 +26,6 @@ One risk remains: a process that can listen on a port can join with MEET, or imp
 (`login.py`), a private network or TLS with client certificates prevents that.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from hashslot.gossip.core import AddressClaim, GossipCore

@@ -1,7 +1,5 @@
 """The entry points of `hashslot`, `python -m hashslot` and `hashslot-server`."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -9,8 +9,6 @@ Nodes redirect clients to each other, so each node must announce its published p
 container is running, so it is set with CONFIG SET after the start.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import time

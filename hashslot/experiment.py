@@ -8,8 +8,6 @@ Example:
     report.rows()
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

@@ -8,8 +8,6 @@
 An argument that is left out is taken from the command line, then from the ini file (`pytest --help` lists the names).
 """
 
-from __future__ import annotations
-
 import functools
 import inspect
 import os

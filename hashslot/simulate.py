@@ -12,8 +12,6 @@ Example:
     cluster.figures()
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

@@ -9,8 +9,6 @@ In a synchronous shard, a primary that has lost data is *fenced* (`sync_epochs.p
 stands, without a time limit.
 """
 
-from __future__ import annotations
-
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
 from hashslot.cluster.failover import restarts

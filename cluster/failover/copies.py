@@ -12,8 +12,6 @@ Redis, Valkey and the files of hashslot 0.6 have no such numbers. If one of two 
 compared, unless it is empty.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from hashslot.cluster.core import ClusterCore

@@ -8,8 +8,6 @@ before this process started has an unknown age, and counts as too old. A full sy
 ago. The primary, in turn, waits for as long as a replica could count its data as recent (`write_confirmation.py`).
 """
 
-from __future__ import annotations
-
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.failover.failover_state import DataOrigin, ReplicationLinkState
 

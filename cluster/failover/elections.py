@@ -22,8 +22,6 @@ outranks an electable one is electable: that of a sibling, or of a running prima
 synchronous shard, membership of the in-sync set replaces these conditions.
 """
 
-from __future__ import annotations
-
 from hashslot.cluster import epochs, health, roles
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level

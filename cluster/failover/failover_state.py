@@ -14,8 +14,6 @@
 These records live in memory only. What must survive a crash (epochs and unresolved votes) is in `saved_state.py`.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 
 from msgspec import Struct, field

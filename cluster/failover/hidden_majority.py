@@ -9,8 +9,6 @@ A voter cannot distinguish such a partition from the death of all those nodes. I
 of them returns, or an operator removes the candidate with CLUSTER FORGET.
 """
 
-from __future__ import annotations
-
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.failover import lease
 from hashslot.gossip.detector import quorum

@@ -16,8 +16,6 @@ the primary may have acknowledged writes without them, so the shard waits.
 A synchronous primary that cannot write its files is replaced in the same way, by a replica that can.
 """
 
-from __future__ import annotations
-
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.failover import lease
 from hashslot.cluster.failover.hidden_majority import is_silent

@@ -24,8 +24,6 @@ If revalidation takes longer than the node timeout, this primary's cluster state
 minority.
 """
 
-from __future__ import annotations
-
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
 from hashslot.cluster.failover import lease_lengths

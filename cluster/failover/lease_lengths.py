@@ -14,8 +14,6 @@ waits at least as long as any lease that rests on it**:
 A node that does not send its timeout is taken to have the same one as this node.
 """
 
-from __future__ import annotations
-
 from hashslot.cluster.core import ClusterCore
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.members import Member

@@ -1,7 +1,5 @@
 """A primary's lease and its unconfirmed writes. `lease.py` and `write_confirmation.py` have the rules."""
 
-from __future__ import annotations
-
 from msgspec import Struct, field
 
 from hashslot.gossip.ids import Address, NodeId

@@ -9,8 +9,6 @@ Paused clients wait for every save of nodes.conf, so two saves precede the pause
 election, and the primary's of its agreement.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 
 from hashslot.cluster import epochs

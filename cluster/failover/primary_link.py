@@ -5,8 +5,6 @@ that after `repl-timeout`, a minute by default. The cluster bus knows sooner, so
 when the primary is flagged as failed, answers again after it was unreachable, or says that it has restarted.
 """
 
-from __future__ import annotations
-
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import DropSilentLink
 from hashslot.gossip.members import FAIL, PFAIL, Member

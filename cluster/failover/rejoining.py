@@ -11,8 +11,6 @@ Otherwise the primary revalidates its slots as after a suspension (`lease.py`), 
 Every other wait still applies afterwards: the primary needs a lease, and yields to a replica that has more data.
 """
 
-from __future__ import annotations
-
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.failover import lease, restarts
 from hashslot.gossip.members import HANDSHAKE, MYSELF, NOADDR, Member

@@ -4,8 +4,6 @@ As in Redis's `clusterHandleSlaveMigration`, the replica that moves is the one w
 with the most working replicas. It moves once the orphaned primary has had no replica for five seconds.
 """
 
-from __future__ import annotations
-
 from hashslot.cluster import roles
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level

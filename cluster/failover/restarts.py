@@ -18,8 +18,6 @@ invariants let the best copy win:
 `challenges.py` protects the replicas of primaries that make no such decision, and `succession.py` has the winner's wait.
 """
 
-from __future__ import annotations
-
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
 from hashslot.cluster.failover import copies, lease

@@ -5,8 +5,6 @@ answering the old primary from its vote on. The winner serves no client until th
 normally takes one round trip, or until one node timeout has passed and the old lease has expired.
 """
 
-from __future__ import annotations
-
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.failover import lease_lengths, restarts
 from hashslot.cluster.failover.failover_state import Succession

@@ -33,8 +33,6 @@ These are Redis's rules (`clusterSendFailoverAuthIfNeeded`), with the following 
 - In a synchronous shard, only a member of the in-sync set gets a vote. Any other would fail the fence (`sync_epochs.py`).
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from hashslot.cluster.core import ClusterCore

@@ -39,8 +39,6 @@ window grows with the number of voters to ping, which limits those pings to 500 
 While the replicas answer in time, the caller may take over the requests (`delegate`), so that a write costs no step.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from hashslot.cluster import idle

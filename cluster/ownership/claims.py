@@ -14,8 +14,6 @@ and moves that involve a node without handover numbers. Only claims by primaries
 - An UPDATE without a new epoch counts, but only if its subject cannot be asked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hashslot.cluster import epochs, roles

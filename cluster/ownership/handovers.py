@@ -14,8 +14,6 @@ knows, and the target serves the slot as soon as it has the record. No handover 
 Everything travels in the `HandoverStatus` of pings. Nodes compare digests, and send their records only if those differ.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from hashslot.cluster import epochs

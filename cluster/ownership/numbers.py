@@ -1,7 +1,5 @@
 """The handover number of each slot, and the handovers that a node takes part in. `handovers.py` has the rules."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator
 from operator import attrgetter

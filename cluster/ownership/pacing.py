@@ -18,8 +18,6 @@ For one slot, these saves cannot wait:
 - The record on any of these nodes that has no mark or pending handover to account for the slot.
 """
 
-from __future__ import annotations
-
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.slotmap import ALL_SLOTS, slots_to_bits
 from hashslot.gossip.members import Member

@@ -1,7 +1,5 @@
 """The rules of CLUSTER SETSLOT: which requests a node accepts, and how SETSLOT NODE changes the owner of a slot."""
 
-from __future__ import annotations
-
 from enum import Enum
 
 from msgspec import Struct

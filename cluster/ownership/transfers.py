@@ -1,7 +1,5 @@
 """Give slots to a new owner in this node's slot map, and draw the consequences for its keys and its role."""
 
-from __future__ import annotations
-
 from hashslot.cluster import epochs, roles
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import SlotsLost

@@ -12,8 +12,6 @@ With any other shard, the target claims the slots under a new config epoch when 
 source has not seen that claim by the end of the pause, it resumes writes, and those may be lost.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hashslot.cluster.events import Level

@@ -1,7 +1,5 @@
 """The events and effects of an atomic slot migration job. The state machines are in `migration.py`."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """The base class of an atomic slot migration job. The source's and the target's side are in `migration.py`."""
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Sequence
 

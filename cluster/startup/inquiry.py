@@ -25,8 +25,6 @@ A nodes.conf that is older than the cluster's record of its node, as in a restor
 a node begins an inquiry as soon as another member shows it that record.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from hashslot.cluster import epochs, roles

@@ -1,7 +1,5 @@
 """The state of a node that asks the other members for its configuration. `inquiry.py` has the rules."""
 
-from __future__ import annotations
-
 from msgspec import Struct, field
 
 from hashslot.cluster.startup.rebuilding import MemberReport

@@ -7,8 +7,6 @@ as happens after manual edits; the node then votes in no epoch that it knows of.
 the file atomically.
 """
 
-from __future__ import annotations
-
 import re
 from codecs import BOM_UTF8
 from collections.abc import Iterable, Iterator, Mapping

@@ -4,8 +4,6 @@ An empty directory proves nothing: the node may be new, or it may have lost a sh
 member has state.** In any other case the node takes the role that the others know, and vouches for no data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from enum import Enum
 

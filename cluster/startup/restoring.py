@@ -1,7 +1,5 @@
 """Load the content of nodes.conf into a new state machine."""
 
-from __future__ import annotations
-
 from hashslot.cluster import epochs, roles
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.failover import lease_lengths, restarts, voting

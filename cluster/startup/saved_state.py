@@ -3,8 +3,6 @@
 The state machine produces and restores these. `nodes_conf.py` converts them to and from text.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec import Struct, field

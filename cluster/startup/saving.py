@@ -1,7 +1,5 @@
 """Collect the part of a state machine's state that nodes.conf holds. `restoring.py` does the reverse."""
 
-from __future__ import annotations
-
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.failover import voting
 from hashslot.cluster.startup.saved_state import SavedNode, SavedState, SavedSync

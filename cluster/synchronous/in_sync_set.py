@@ -14,8 +14,6 @@ A replica gives each replication link a random name, with which it acknowledges.
 neither an acknowledgement nor a membership outlives the data for which it was given.
 """
 
-from __future__ import annotations
-
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import Level
 from hashslot.cluster.failover import lease

@@ -9,8 +9,6 @@ while its epoch inherits.** It shows only data that was committed before. To go 
 majority confirms the same epoch again, this time alone. That needs no election, because the promises for it still hold.
 """
 
-from __future__ import annotations
-
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.synchronous import sync_queries
 from hashslot.cluster.synchronous.sync_state import Inheritance

@@ -14,8 +14,6 @@ A position only qualifies the claim to hold a sync epoch. Whatever may rightly s
 a reboot without fsync, also ends that claim, so no announcement ever has to be withdrawn.
 """
 
-from __future__ import annotations
-
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.synchronous.sync_state import MAX_OFFSET, RoundPhase
 from hashslot.gossip.members import Member

@@ -7,8 +7,6 @@ node timeout, and however steadily it acknowledges earlier writes.
 Ages are counted in ticks instead of time, so that a primary that was suspended does not blame its replicas.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 
 from hashslot.cluster.core import ClusterCore

@@ -8,8 +8,6 @@ shard's answer counts in two cases:
 - It comes from all nodes of the shard, and its last primary. This starts a new cluster, and resolves simultaneous failovers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 
 from hashslot.cluster.core import ClusterCore

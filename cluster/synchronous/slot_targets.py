@@ -4,8 +4,6 @@ The mode is a setting of each node, so a new node with the defaults replicates a
 of a move apply this rule, whichever tool begins it. An operator who means to leave the mode turns it off first.
 """
 
-from __future__ import annotations
-
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.events import ClusterError
 from hashslot.cluster.synchronous import sync_queries

@@ -20,8 +20,6 @@ Requests and answers are not messages but parts of each node's `SyncStatus`, whi
 completes a round.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from msgspec.structs import replace

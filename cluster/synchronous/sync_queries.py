@@ -1,7 +1,5 @@
 """The questions that other rules ask about synchronous replication: is it wanted, and which nodes have all writes?"""
 
-from __future__ import annotations
-
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.synchronous.sync_state import Membership, was_taken_by
 from hashslot.gossip.members import Member

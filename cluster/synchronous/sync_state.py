@@ -6,8 +6,6 @@ A *sync epoch* is a version of a shard's in-sync set. It is one integer that ord
 that took it, so no two nodes take the same one. Its lowest bit says whether the shard is synchronous in that epoch.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from enum import Enum
 

@@ -1,7 +1,5 @@
 """Find the nodes that a synchronous shard waits for. Nothing here ends a wait."""
 
-from __future__ import annotations
-
 from hashslot.cluster.core import ClusterCore
 from hashslot.cluster.synchronous import in_sync_set, sync_epochs, sync_queries
 from hashslot.cluster.synchronous.sync_state import RoundPhase

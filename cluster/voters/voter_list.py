@@ -18,8 +18,6 @@ synchronous, and while a voting shard has a node that does not know these rules.
 override, start a new *generation* without agreement. The higher generation wins, and the promise does not hold across them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from zlib import crc32
 

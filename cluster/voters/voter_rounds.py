@@ -13,8 +13,6 @@ predecessor's promises as soon as it is established.
 The first list has no majority to ask. It is the owners, once they own all slots and every one of them has agreed.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from hashslot.cluster import roles

@@ -1,7 +1,5 @@
 """A node's state in the agreement on the voters. `voter_list.py` and `voter_rounds.py` have the rules."""
 
-from __future__ import annotations
-
 from msgspec import Struct, field
 
 from hashslot.cluster.synchronous.sync_state import RoundPhase

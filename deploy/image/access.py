@@ -4,8 +4,6 @@ The image adds one rule: a server that is given a password, an ACL file or TLS i
 without that protection. Heavy modules are imported where they are used, because they delay the start of a single server.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress

@@ -6,8 +6,6 @@ Only the container with REDIS_CLUSTER_CREATOR knows the number of replicas, so t
 HASHSLOT_MEMBERS do. As in Bitnami's image, they start empty, and that container creates the cluster.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass

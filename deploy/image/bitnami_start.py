@@ -1,7 +1,5 @@
 """Starts a node of REDIS_NODES: its addresses, and the creation of its cluster. Performs I/O: DNS, files and connections."""
 
-from __future__ import annotations
-
 import ipaddress
 import os
 import time

@@ -3,8 +3,6 @@
 A variable yields to the container's command and to hashslot's own variables. It is then not taken, and so is reported.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@
 server, and `hashslot aof check --fix` leaves no file that the server cannot write.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Mapping, Sequence

@@ -3,8 +3,6 @@
 The check cannot tell from the environment alone: a server's port and password may come from a file or a shell script.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path

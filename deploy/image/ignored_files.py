@@ -4,8 +4,6 @@ Every image has its own paths, so a list of them would always miss one. These ch
 instead, and compare them with the directory and the password that the server finally has.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection, Sequence

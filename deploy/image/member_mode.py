@@ -4,8 +4,6 @@ The rules are those of `hashslot up --dir` (`replication_mode.py`). A start that
 forgotten variable does not change it.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping, Sequence
 from functools import partial

@@ -16,8 +16,6 @@ With HASHSLOT_HOSTNAME (Kubernetes), names resolve late and DNS answers can be o
 other member: nodes.conf lists their names, and the running node looks them up (`cluster-dynamic-addresses`).
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Mapping
 from contextlib import suppress

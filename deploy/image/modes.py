@@ -4,8 +4,6 @@ An empty command, or one that has only options, starts a whole cluster in the de
 one server, as in the official image.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Sequence
 from enum import Enum

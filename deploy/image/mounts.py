@@ -1,7 +1,5 @@
 """What is mounted into the container, and which directories hold a server's data. Performs I/O: reads files."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from pathlib import Path

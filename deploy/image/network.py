@@ -1,7 +1,5 @@
 """A container's addresses: looking up other containers, and choosing what to announce. Performs I/O: DNS and routes."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import ipaddress
 import socket

@@ -1,7 +1,5 @@
 """The image's `redis-server`: `hashslot-server` with the official image's defaults. Performs I/O: files."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Mapping, Sequence

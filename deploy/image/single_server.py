@@ -5,8 +5,6 @@ the image. The data directory follows from the existing data and the mounts, and
 set. In doubt a password applies, because a refused client is noticed and an open server is not.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Decides whether a whole cluster with a target uses TLS, which its health check must know. Performs I/O: one file."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from deploy.image.modes import find_option

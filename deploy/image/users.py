@@ -7,8 +7,6 @@ previous image can still use the volume. It runs as the user who has the data in
 The server can change its data directory, so nothing that it can create there may gain it root at the next start.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import stat

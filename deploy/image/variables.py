@@ -5,8 +5,6 @@ environment, so every such variable that reaches the server has had no effect, a
 stay in the environment, and are compared with the one that the server finally requires.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

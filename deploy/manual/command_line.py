@@ -1,7 +1,5 @@
 """Generates the reference of the command line from the commands' help."""
 
-from __future__ import annotations
-
 import inspect
 import re
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Generates the list of Redis commands from their metadata and from `differences.toml`."""
 
-from __future__ import annotations
-
 import tomllib
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Builds the Markdown of generated pages."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from pathlib import Path

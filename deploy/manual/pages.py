@@ -1,7 +1,5 @@
 """The pages of the manual that are generated from the code."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Generates the reference of the pytest plugin's options from their registration."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Any, Self, cast
 

@@ -1,10 +1,9 @@
 """Generates the reference of the Python API from signatures and docstrings. The lists here say which names are public."""
 
-from __future__ import annotations
-
 import inspect
 import re
 import textwrap
+from annotationlib import Format
 from collections.abc import Iterator
 from functools import cached_property
 from typing import Any
@@ -85,7 +84,7 @@ _SIGNATURE_WIDTH = 100
 
 def _format_signature(name: str, target: Any) -> str:
     """Return the signature of a function or class as a code block, with its defaults and the type of its result."""
-    signature = inspect.signature(target)
+    signature = inspect.signature(target, annotation_format=Format.STRING)
     parameters = [each.replace(annotation=each.empty) for each in signature.parameters.values() if each.name != "self"]
     text = f"{name}{inspect.Signature(parameters)}"
     if not inspect.isclass(target) and signature.return_annotation != "None":

@@ -5,8 +5,6 @@ Links in the Markdown files are relative to the repository, so that they work th
 a source file has no target on the site, and becomes plain text.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 import shutil

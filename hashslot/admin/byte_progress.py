@@ -1,7 +1,5 @@
 """The progress of work that is measured in bytes. Performs I/O: the terminal."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """`hashslot cluster call` and `set-timeout`: run a command on all nodes and print the replies. Performs I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any
 

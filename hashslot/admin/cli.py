@@ -3,8 +3,6 @@
 Expensive imports are inside the commands, because `hashslot --help` imports this module.
 """
 
-from __future__ import annotations
-
 import math
 import sys
 from typing import TYPE_CHECKING, Any

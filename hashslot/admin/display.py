@@ -1,7 +1,5 @@
 """The output of `hashslot cluster`: tables, problem lists, progress bars and JSON. Performs I/O: the terminal."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from types import TracebackType

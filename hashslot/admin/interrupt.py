@@ -1,7 +1,5 @@
 """Ctrl-C handling during slot moves: the first stops after the current step, the second at once. Performs I/O: signals."""
 
-from __future__ import annotations
-
 import signal
 import threading
 from collections.abc import Callable, Iterator

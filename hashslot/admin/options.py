@@ -3,8 +3,6 @@
 Only click, the defaults and the option types are imported at module level, so that `hashslot --help` stays fast.
 """
 
-from __future__ import annotations
-
 import functools
 import sys
 from collections.abc import Callable

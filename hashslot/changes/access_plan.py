@@ -4,8 +4,6 @@ Nodes that differ in these cannot connect to each other, so they cannot change o
 and then all running nodes get them together (`access_switch.py`). The restarts that follow change none of them.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 

@@ -4,8 +4,6 @@ All nodes accept a new login before any uses it, and use it before the former us
 meanwhile, each node accepts the stored login or the new one, and the same command completes the switch.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import closing
 from itertools import chain

@@ -5,8 +5,6 @@ the stored options at any time, for example after an interrupted restart. Every 
 value before that value is stored.
 """
 
-from __future__ import annotations
-
 import time
 
 from hashslot.admin.remote.connection import AdminConnection, AdminError

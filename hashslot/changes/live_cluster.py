@@ -4,8 +4,6 @@ Those commands keep no record of their progress. They derive the remaining steps
 cluster.json, and each step leaves a cluster that serves. That is why repeating an interrupted command completes it.
 """
 
-from __future__ import annotations
-
 import copy
 import os
 import shutil

@@ -4,8 +4,6 @@ A node forgets what ACL SETUSER and ACL DELUSER have changed when it stops, whic
 change is the latest decision about that user, so it is stored with the options, or the restart is refused.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from hashslot.local.errors import LaunchError

@@ -4,8 +4,6 @@ The stored login and certificates may not work: a password has been changed with
 switch was killed half way. `hashslot restart` repairs those faults, so it also tries the new ones, on each node separately.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import closing

@@ -4,8 +4,6 @@ A node's own `cluster_state:ok` proves little, because it reports that before an
 can log in, it replicates, every other node has had an answer from it, and its address for clients leads to it.
 """
 
-from __future__ import annotations
-
 import shutil
 import socket
 import time

@@ -1,7 +1,5 @@
 """Reads the settings and users of running nodes, and compares them with the cluster's stored options. Performs I/O."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 

@@ -4,8 +4,6 @@ At most one node is down at a time, and the next stops only once the cluster is 
 a node again before that node is stopped, so the node returns even if this command is killed.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import chain

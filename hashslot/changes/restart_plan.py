@@ -1,7 +1,5 @@
 """Decides the order of a rolling restart, and predicts what clients will notice. No I/O."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterator
 

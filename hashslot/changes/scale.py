@@ -1,7 +1,5 @@
 """`hashslot scale`: print the plan, confirm it and run it. Performs I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 

@@ -4,8 +4,6 @@ The plan depends only on the cluster as it is. Shards and replicas are kept in t
 plan changes. A plan that is computed again after an interruption therefore continues with the same nodes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec import Struct

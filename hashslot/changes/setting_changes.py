@@ -4,8 +4,6 @@ The running node is compared with the options that it would start with. That cov
 been edited, a default that an upgrade has changed, and a CONFIG SET that the restart would undo.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Merges new settings into the stored options of a cluster. Performs I/O: looks at the files that they name."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from hashslot.local.launching.cluster_dir import make_input_paths_absolute, remove_options

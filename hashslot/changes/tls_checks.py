@@ -3,8 +3,6 @@
 A rollback cannot bring back files that have been overwritten, so a certificate is tried before any node gets it.
 """
 
-from __future__ import annotations
-
 import socket
 import ssl
 from collections.abc import Iterable

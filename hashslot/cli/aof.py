@@ -1,7 +1,5 @@
 """`hashslot aof check`: verify an AOF and report where it is damaged. Performs I/O: reads files; --fix truncates one."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Callable, Sequence

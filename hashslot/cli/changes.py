@@ -3,8 +3,6 @@
 Heavy modules are imported inside the commands, because `hashslot --help` imports this module.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager

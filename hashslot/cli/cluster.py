@@ -4,8 +4,6 @@ The subcommands are those of `hashslot/admin/`, which knows no local clusters. H
 used, because `hashslot --help` imports this module.
 """
 
-from __future__ import annotations
-
 import copy
 import os
 import socket

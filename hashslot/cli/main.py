@@ -3,8 +3,6 @@
 Heavy modules are imported where they are used, because starting a single node needs none of them.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from importlib import import_module

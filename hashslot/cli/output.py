@@ -1,7 +1,5 @@
 """Plain-text output of the command line: the node list and connection hints."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`hashslot rdb`: check and inspect RDB files. Performs I/O: reads a file or standard input."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence

@@ -4,8 +4,6 @@ Bytes become a string if they are UTF-8, otherwise `{"base64": "..."}`. Mappings
 object names cannot be arbitrary bytes. Numbers that JSON lacks (infinite scores) become strings.
 """
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections.abc import Callable, Iterable
 from math import isfinite

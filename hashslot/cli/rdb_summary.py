@@ -1,7 +1,5 @@
 """Summarize an RDB file: key counts by type, and the biggest keys. Uses a single pass and holds one value at a time."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass, field
 from heapq import heappush, heappushpop

@@ -4,8 +4,6 @@ It differs from `hashslot node` in what such tools look at: the `--version` line
 choose the arguments themselves, so the version to emulate can also come from a variable.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import sys

@@ -3,8 +3,6 @@
 Heavy modules are imported where they are used, because `up --detach` only starts another process.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

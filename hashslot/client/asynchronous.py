@@ -1,7 +1,5 @@
 """asyncio connections to nodes, which never retry a request. Performs I/O: sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Collection, Sequence

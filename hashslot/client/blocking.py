@@ -1,7 +1,5 @@
 """Blocking connections to nodes. Performs I/O: sockets."""
 
-from __future__ import annotations
-
 import selectors
 import socket
 import threading

@@ -1,7 +1,5 @@
 """How to connect to nodes: the login, TLS and the timeout. Performs I/O: reads certificates."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace

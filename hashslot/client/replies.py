@@ -1,7 +1,5 @@
 """Encode requests, and parse replies, redirects and INFO. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple, TypeGuard
 

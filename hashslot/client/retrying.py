@@ -4,8 +4,6 @@ Requests are queued per node and sent in pipelines, so a dead shard delays only 
 a failover, which is why `verify` has a client of its own.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

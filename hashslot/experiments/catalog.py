@@ -3,8 +3,6 @@
 An experiment is a `Scenario` whose function returns the steps, instead of performing them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path

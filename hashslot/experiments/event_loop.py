@@ -3,8 +3,6 @@
 The thread lets a notebook, whose own loop is running, call an experiment. It also keeps Ctrl-C out of the cleanup.
 """
 
-from __future__ import annotations
-
 import asyncio
 import select
 import selectors

@@ -1,7 +1,5 @@
 """Experiments on a cluster that is already running: looks at it first, and removes a run's keys. Performs I/O: the lab."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import sys

@@ -1,7 +1,5 @@
 """Decides what has limited a span of a run: a node, the load generator or the machine. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from hashslot.experiments.metrics import SpanMetrics

@@ -1,7 +1,5 @@
 """Describes this machine, and records the CPU use of a run. Performs I/O: reads /proc, and polls the nodes."""
 
-from __future__ import annotations
-
 import asyncio
 import platform
 import time

@@ -1,7 +1,5 @@
 """Computes the metrics of any span of a run from what its clients have observed. No I/O."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Sequence

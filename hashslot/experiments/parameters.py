@@ -1,7 +1,5 @@
 """The parameters of every experiment, and the values that a sweep gives them. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 from typing import Any

@@ -4,8 +4,6 @@ A node checks the ACL before it routes a request or reads its arguments. So each
 and any reply but a refusal passes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from hashslot.client.replies import NodeReplyError, Request

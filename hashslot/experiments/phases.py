@@ -1,7 +1,5 @@
 """Finds the outages in a log of requests, and divides a run into the phases before, during and after its events. No I/O."""
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence

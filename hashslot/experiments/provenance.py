@@ -1,7 +1,5 @@
 """Collect the metadata that is needed to understand and repeat a run. Performs I/O: reads /proc and the clock."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

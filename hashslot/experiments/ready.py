@@ -4,8 +4,6 @@ Each is a function that returns its steps, as a user's may. An argument with the
 redis.conf setting, changes that parameter's default. A tuple as a default is swept.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

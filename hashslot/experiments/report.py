@@ -1,7 +1,5 @@
 """The simulator's report, extended by the phases and the time series of real runs. No I/O."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

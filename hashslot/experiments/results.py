@@ -1,7 +1,5 @@
 """Reduces the observations of a run to its results. No I/O."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass, field
 from datetime import UTC, datetime

@@ -1,8 +1,7 @@
 """Turns one value for each parameter into the checked plan of a run. No I/O."""
 
-from __future__ import annotations
-
 import inspect
+from annotationlib import Format
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -165,7 +164,7 @@ def _check_loads_for_existing_cluster(loads: Sequence[LoadSpec], cluster: Existi
 
 def list_step_tables(scenario: Scenario, parameters: Mapping[str, Any]) -> Any:
     """Call the function of `scenario` with those `parameters` that it takes, and return its unchecked steps."""
-    accepted = inspect.signature(scenario.function).parameters
+    accepted = inspect.signature(scenario.function, annotation_format=Format.STRING).parameters
     if "cluster" in accepted:
         raise ScenarioError("An experiment's function returns its steps. Only `simulate` passes a cluster to a function.")
     if "seed" in accepted:

@@ -4,8 +4,6 @@ A machine's speed drifts within seconds, so runs that follow each other can diff
 Runs with `turns` therefore have their clusters at the same time, and get the load in short turns.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import time

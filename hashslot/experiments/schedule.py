@@ -1,7 +1,5 @@
 """Checks the steps of a run against its cluster and its server, before anything starts. No I/O."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Plans all runs of an experiment, and performs them. Performs I/O: files, and through the runner."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import product

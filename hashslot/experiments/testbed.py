@@ -3,8 +3,6 @@
 The nodes are polled only when a step needs their state, because a poll delays the load that is being measured.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time

@@ -7,8 +7,6 @@ A throttled node must not look dead to its peers. So it gets a PING when it is s
 for too long. Short stops alone would not do, because they stretch a command of 100 ms to seconds.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

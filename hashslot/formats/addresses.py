@@ -1,7 +1,5 @@
 """Parse the address of a server: HOST:PORT, or a redis:// or rediss:// URL. Performs I/O: looks for a file of that name."""
 
-from __future__ import annotations
-
 import os
 import re
 from dataclasses import dataclass, field

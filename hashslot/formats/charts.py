@@ -5,8 +5,6 @@ commit. Charts follow the reader's light or dark color scheme. The palette is co
 marker or dashes.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """A click group whose help lists the subcommands by task."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

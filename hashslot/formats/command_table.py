@@ -1,7 +1,5 @@
 """The table of all commands, for the tools that read requests. No I/O."""
 
-from __future__ import annotations
-
 from functools import cache
 
 from hashslot.node.protocol.registry import CommandTable

@@ -1,7 +1,5 @@
 """Split and print HOST:PORT. No I/O. `addresses.py` adds what users may type, such as URLs and defaults."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 _PORT_MAX = 65_535

@@ -1,7 +1,5 @@
 """Stream a file or standard input, and decompress it if its first bytes call for that. Performs I/O: reads files."""
 
-from __future__ import annotations
-
 import io
 import os
 import zlib

@@ -3,8 +3,6 @@
 Each parser is imported when it is first used, because `hashslot node` imports this module.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any

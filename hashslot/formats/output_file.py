@@ -1,7 +1,5 @@
 """Write a file that the user has named, so that a failure leaves no part of it and keeps an earlier one. Performs I/O."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable
 from functools import partial

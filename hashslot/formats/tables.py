@@ -3,8 +3,6 @@
 A table library would stay in the launcher's memory for as long as its cluster runs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from itertools import zip_longest
 from textwrap import wrap

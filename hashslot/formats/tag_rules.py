@@ -4,8 +4,6 @@ user:{*}:*      puts braces around a part: user:7:cart becomes user:{7}:cart
 +{shop}cart:*   adds a prefix: cart:7 becomes {shop}cart:7
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

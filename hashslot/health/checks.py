@@ -3,8 +3,6 @@
 An error affects clients or the next failover. A warning usually resolves itself, or may be intentional.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from enum import Enum

@@ -1,7 +1,5 @@
 """Describe the discarded sets that the nodes of a cluster keep, report them as problems, and order them for a restore."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec import Struct

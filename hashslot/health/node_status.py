@@ -4,8 +4,6 @@ A node *serves* if it answers requests for keys. It is *ready* if its replicatio
 nodes can still be degraded: `hashslot/health/verdict.py` alone decides its health.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 

@@ -4,8 +4,6 @@ Nodes may contradict each other, which is what the checks look for. So `Observed
 (`NodesReply`), and resolves conflicts as the nodes do: among several that claim a slot, the highest config epoch wins.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import cached_property

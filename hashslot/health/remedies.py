@@ -4,8 +4,6 @@ The remedies are alternatives: take the first that is possible, and check again.
 because they lose nothing. The list ends with at most one command, since that changes what the next should be.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from enum import StrEnum
 

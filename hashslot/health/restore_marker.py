@@ -1,7 +1,5 @@
 """The key with which `hashslot cluster restore` marks its target until all keys are there. No I/O."""
 
-from __future__ import annotations
-
 from hashslot.cluster.slots import key_slot
 from hashslot.gossip.ids import NodeId
 from hashslot.health.checks import Problem

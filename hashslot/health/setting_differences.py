@@ -4,8 +4,6 @@ Any replica may become a primary, so a shard is only as safe as its weakest node
 rolling change, and is therefore a warning.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 

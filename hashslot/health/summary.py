@@ -1,7 +1,5 @@
 """Puts the verdict on a local cluster or server into one line, for `hashslot up` and `hashslot status`. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from msgspec import Struct

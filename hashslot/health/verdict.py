@@ -4,8 +4,6 @@
 lab wait until `list_obstacles` finds nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import StrEnum
 

@@ -4,8 +4,6 @@ A shard is described by the zones of its nodes, the primary's first. "" is the z
 is assumed to survive the loss of any zone.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Sequence
 

@@ -4,11 +4,10 @@ Each action returns the equivalent shell command, which the page displays. Actio
 it as a subprocess.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import tempfile
+from annotationlib import Format
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import closing, contextmanager
 from functools import partial
@@ -145,7 +144,7 @@ class LabActions:
         Raises: ActionError if the arguments are invalid.
         """
         try:
-            inspect.signature(self._actions[action]).bind(**arguments)
+            inspect.signature(self._actions[action], annotation_format=Format.STRING).bind(**arguments)
             if "load" in arguments:
                 return f"load {parse_load(arguments['load'])}"
         except (TypeError, ValueError) as error:

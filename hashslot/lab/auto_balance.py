@@ -1,7 +1,5 @@
 """The lab's switch for automatic balancing, which runs `hashslot cluster rebalance --watch`'s balancer. Performs I/O."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """The hits, misses and evictions that the nodes of a cluster report, over the last few seconds. No I/O."""
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Collection

@@ -1,7 +1,5 @@
 """The loads and the conditions that the lab's buttons share with `hashslot experiment`. No I/O."""
 
-from __future__ import annotations
-
 from hashslot.lab.load_spec import LoadSpec
 from hashslot.lab.metrics import Frame
 from hashslot.lab.sampler import HOT_RANGE_SLOTS

@@ -4,8 +4,6 @@ The page and the recordings call a demo an experiment. Unlike `hashslot experime
 between its steps. It begins and ends with a healthy cluster, and waits for observed states instead of fixed times.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

@@ -4,8 +4,6 @@ A paced load follows each request from its due time. An unpaced one has no due t
 once unless a request in it needs more, as after a redirect.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

@@ -11,8 +11,6 @@ file=shop.log,speed=10,rdb=dump.rdb a MONITOR log at ten times its pace, after t
 none                                no load
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

@@ -11,8 +11,6 @@ for each shard that has none.
 An evicted list looks like a lost one. So the writers pause while nodes evict keys, and then begin new lists.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import secrets

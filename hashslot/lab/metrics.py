@@ -3,8 +3,6 @@
 Frame keys are part of the recording format and must not change.
 """
 
-from __future__ import annotations
-
 import base64
 import math
 from collections import Counter

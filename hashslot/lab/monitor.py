@@ -5,8 +5,6 @@ once per second, with PINGs in between. INFO is polled once per second, and slot
 seconds. Atomic slot migrations do not appear in CLUSTER NODES, so they are polled separately.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

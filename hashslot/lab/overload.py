@@ -3,8 +3,6 @@
 A node that gets no CPU time looks like one that is down, and so does every node if the lab itself gets none.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

@@ -3,8 +3,6 @@
 Each method that changes something returns the equivalent shell commands.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from contextlib import closing, suppress

@@ -4,8 +4,6 @@
 spends on sixteen requests. Here, the callback that receives the replies to one pipeline also sends the next.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

@@ -1,7 +1,5 @@
 """Reads and writes lab recordings: one frame per line of JSON. Performs I/O: files."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A record of every request of a load, for results over any span of time. No I/O."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec import Struct

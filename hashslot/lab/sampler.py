@@ -4,8 +4,6 @@ Encoding a request and hashing its key take longer than a node needs to serve it
 its draws share it.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """A sample of a cluster's state at one moment, built from the replies of its nodes. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import cached_property
 from itertools import groupby

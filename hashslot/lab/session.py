@@ -1,7 +1,5 @@
 """Wires the lab together: cluster, load generator, monitor and outputs. Performs I/O: sockets, files and threads."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import threading

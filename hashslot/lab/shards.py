@@ -4,8 +4,6 @@ CLUSTER NODES links a replica to its primary, but nothing links a replaced prima
 tracker remembers that link, so that a dead primary is still drawn in its shard.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from itertools import count
 from typing import Any

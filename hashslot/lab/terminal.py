@@ -1,7 +1,5 @@
 """The lab's terminal view: a node table, a two-line slot map, metrics and the latest events."""
 
-from __future__ import annotations
-
 import base64
 from collections import deque
 

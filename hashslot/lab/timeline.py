@@ -1,7 +1,5 @@
 """Derives timeline events from consecutive cluster samples, and measures slot outages. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from msgspec import Struct

@@ -3,8 +3,6 @@
 The readers are imported when they are used, because they load the whole command table.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import cache
 from os.path import expanduser

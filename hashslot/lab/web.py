@@ -4,8 +4,6 @@ Every request except those for static files must carry the token that the lab pr
 pages in the browser, other machines, and the other users of this one.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -4,8 +4,6 @@ Ctrl-C reaches the whole process group, and a Python child that is still importi
 Windows has no signal mask, so these functions do nothing there.
 """
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Iterator
 from contextlib import contextmanager

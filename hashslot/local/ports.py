@@ -1,7 +1,5 @@
 """Checks and reserves ports for the nodes of a local cluster. Performs I/O: sockets."""
 
-from __future__ import annotations
-
 import os
 import socket
 import sys

@@ -1,7 +1,5 @@
 """Queries a node's status for the launcher's readiness check. Performs I/O: sockets."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from contextlib import suppress

@@ -5,8 +5,6 @@ launcher has imported all the node code, and would otherwise keep its own copy o
 nodes have since modified. This module must therefore import almost nothing.
 """
 
-from __future__ import annotations
-
 import marshal
 import os
 import signal

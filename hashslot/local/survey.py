@@ -1,7 +1,5 @@
 """Queries all members of a local cluster for its verdict, also those that run elsewhere. Performs I/O: sockets."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing

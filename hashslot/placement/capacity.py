@@ -1,7 +1,5 @@
 """Decide whether the keys of planned moves fit below their targets' `maxmemory`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Decide which settings a node needs to keep the promise of synchronous mode as well as other nodes do."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ The nodes of one zone, and of one host, are spread over different shards as far 
 chosen to minimize the number of primaries in the busiest zone, and after that on the busiest host.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 

@@ -4,8 +4,6 @@ Redis and Valkey charge no slot for a script without flags, or for the commands 
 leave the scripts where they are, or move the wrong slots.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec import Struct

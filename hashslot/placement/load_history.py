@@ -10,8 +10,6 @@ Moving slots because of noise would never end, so three kinds of it are taken ou
 Samples stay valid when slots move, as far as a slot's load does not depend on its owner.
 """
 
-from __future__ import annotations
-
 import math
 from array import array
 from collections import deque

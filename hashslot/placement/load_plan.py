@@ -10,8 +10,6 @@ slots are placed by local search, followed by a bounded exhaustive search that m
 Every node keeps at least one slot, because Redis turns a primary that loses its last slot into a replica.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left
 from collections.abc import Mapping, Sequence

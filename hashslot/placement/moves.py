@@ -4,8 +4,6 @@ A plan moves no slot twice and no more slots than necessary. Planning is determi
 is the one that runs, and an interrupted plan continues when it is computed again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from fractions import Fraction
 

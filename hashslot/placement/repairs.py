@@ -11,8 +11,6 @@ The first rule that applies decides:
 - Otherwise the owner keeps it, receives any of its keys that other nodes hold, and open-slot marks are cleared.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 

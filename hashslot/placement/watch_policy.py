@@ -11,8 +11,6 @@ The first plan after a shift rests on few samples. It may be corrected a few tim
 got wrong is repaired at once and does not cause a move much later.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Mapping, Sequence

@@ -10,8 +10,6 @@ Example:
 Other modules are imported on first use, because `hashslot --help` imports this package.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING

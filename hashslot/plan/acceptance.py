@@ -1,7 +1,5 @@
 """The problems that a project knows and accepts, so that its check can pass. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Build the report of a workload from its totals."""
 
-from __future__ import annotations
-
 import math
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The `hashslot plan` command: argument parsing and output. Performs I/O: terminal and files."""
 
-from __future__ import annotations
-
 import glob
 import io
 import os

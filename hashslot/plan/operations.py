@@ -4,8 +4,6 @@ MONITOR shows MULTI when it arrives, and the queued commands only when EXEC runs
 between. A script's commands directly follow the request that runs it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 
 from msgspec import Struct

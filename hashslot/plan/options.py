@@ -1,7 +1,5 @@
 """The defaults, limits, error and warning of `hashslot plan`. Imports nothing, so that `hashslot --help` stays fast."""
 
-from __future__ import annotations
-
 DEFAULT_SHARDS = (3, 5, 8)
 MAX_SHARDS = 1000
 """The largest cluster that Redis's specification recommends."""

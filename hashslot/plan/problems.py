@@ -1,7 +1,5 @@
 """Decide what would keep an operation from running on a cluster. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import cache
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The records that a workload source yields, its error, and how keys are shown. No I/O."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from hashslot.node.persistence.records import FunctionRecord

@@ -1,7 +1,5 @@
 """Find the requests that a target, such as ElastiCache, would refuse. Performs I/O: reads the target's file."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Recognize the scripts and functions that declare the flag `no-cluster`, which a cluster refuses to run. No I/O."""
 
-from __future__ import annotations
-
 import re
 from hashlib import sha1
 

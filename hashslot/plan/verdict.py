@@ -1,7 +1,5 @@
 """Decide whether a workload runs on a cluster, and list what its sources cannot show. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from hashslot.formats.quantities import format_count

@@ -1,7 +1,5 @@
 """Measure the traffic on the cluster bus of a healthy, idle cluster."""
 
-from __future__ import annotations
-
 from hashslot.gossip.codec import encode
 from hashslot.gossip.messages import Message
 from hashslot.simulation.cluster import SimulatedCluster, get_world

@@ -1,7 +1,5 @@
 """The state behind `simulate.Cluster`: converged hosts in zones, clients that write to them, and the clients' metrics."""
 
-from __future__ import annotations
-
 from bisect import bisect
 from collections import Counter
 from collections.abc import Iterable

@@ -3,8 +3,6 @@
 It is exported as `hashslot.simulate.Cluster`, so it has only documented members. Its state is in `client_world.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from random import Random

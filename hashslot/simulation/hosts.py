@@ -3,8 +3,6 @@
 Data that a process sent before it was killed still arrives. Data in flight from a host that loses power does not.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Decide whether a list that a program passes as `keys` holds keys, or sources to compare. Performs I/O: looks for files."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Mapping, Sequence

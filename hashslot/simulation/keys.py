@@ -3,8 +3,6 @@
 Each key has a weight. A key that occurs twice in the input is requested twice as often.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping

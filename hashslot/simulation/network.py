@@ -9,8 +9,6 @@ before a close arrives before it, and sending to a host that does not know the c
 occur only for whole frames that a node may send again or over several links.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import deque
 from collections.abc import Callable, Iterable

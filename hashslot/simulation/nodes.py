@@ -7,8 +7,6 @@ Each host has two clocks. Its wall clock may differ from the world's and may jum
 wall clock's value when the process starts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import product

@@ -3,8 +3,6 @@
 The last write carries the number, so that any copy or prefix of the list has the right one, as a real stream and file do.
 """
 
-from __future__ import annotations
-
 
 class _NumberedWrite(int):
     """A write that knows its history."""

@@ -3,8 +3,6 @@
 Every built-in scheme hashes only a key's hash tag, if it has one, so that tagged keys stay together.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from bisect import bisect
 from collections.abc import Callable, Iterable, Sequence

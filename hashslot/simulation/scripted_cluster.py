@@ -4,8 +4,6 @@ In a healthy cluster, nodes of one role behave alike, so the peers mirror the re
 receives one, and the peers' gossip about third nodes is as old as its own knowledge.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from random import Random

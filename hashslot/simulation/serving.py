@@ -3,8 +3,6 @@
 A client's write is an integer that encodes its slot. Executing it appends it to the replication log.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING

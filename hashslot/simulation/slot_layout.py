@@ -3,8 +3,6 @@
 The planners and the cluster's client are imported on first use, because they take as long to load as the whole simulator.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from copy import copy
 from pathlib import Path

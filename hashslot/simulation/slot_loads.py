@@ -3,8 +3,6 @@
 Performs I/O: sockets and files.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass, field
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Choose a measure of load, plan slot moves by it, and format the commands that carry them out. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hashslot.admin.balancing.load_sampler import BYTES_IN, CPU_USEC, KEY_COUNT, MEMORY_BYTES

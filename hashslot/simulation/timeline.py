@@ -1,7 +1,5 @@
 """Record a simulated cluster's timeline: its events, the state of each host over time, and the writes that were lost."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field

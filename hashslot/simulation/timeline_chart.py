@@ -1,7 +1,5 @@
 """Draw one run of a simulated cluster as SVG: a lane per host, with partitions, silences, lost writes and faults."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from itertools import pairwise
 

@@ -1,7 +1,5 @@
 """Loads a user's Python file, such as a scenario. Performs I/O: executes files."""
 
-from __future__ import annotations
-
 import importlib.util
 from pathlib import Path
 from types import ModuleType

@@ -1,7 +1,5 @@
 """Parse and format scenario values such as `2s`, `500 ms` and `1%`. Durations become milliseconds, percentages fractions."""
 
-from __future__ import annotations
-
 import re
 import warnings
 from collections.abc import Iterable, Mapping, Sequence

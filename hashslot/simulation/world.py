@@ -1,7 +1,5 @@
 """The base of every simulation: a set of hosts, their clock and network, and queries about the cluster's state."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from random import Random
 

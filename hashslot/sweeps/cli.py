@@ -1,7 +1,5 @@
 """The `hashslot simulate` command: argument parsing and output. Performs I/O: terminal and files."""
 
-from __future__ import annotations
-
 import io
 import os
 import re

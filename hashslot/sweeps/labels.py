@@ -1,8 +1,7 @@
 """Label the functions and URLs among a parameter's values. A report groups runs by label, so each value needs its own."""
 
-from __future__ import annotations
-
 import inspect
+from annotationlib import Format
 from collections.abc import Sequence
 from functools import partial
 from typing import Any
@@ -41,6 +40,9 @@ def _format_bound_values(function: Any) -> str:
         bound |= function.keywords
     elif inspect.isfunction(function):
         bound |= inspect.getclosurevars(function).nonlocals
-        bound |= {name: each.default for name, each in inspect.signature(function).parameters.items()}
+        bound |= {
+            name: each.default
+            for name, each in inspect.signature(function, annotation_format=Format.STRING).parameters.items()
+        }
     numbers = [f"{name}={value}" for name, value in bound.items() if isinstance(value, int | float)]
     return f"({', '.join(numbers)})" if numbers else ""

@@ -1,7 +1,5 @@
 """A progress bar for the runs of a simulation or an experiment. Performs I/O: terminal."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The results of a scenario as tables, a timeline, CSV, JSON Lines or charts. Equal runs give equal bytes. No I/O."""
 
-from __future__ import annotations
-
 import csv
 import io
 import json

@@ -6,10 +6,9 @@ value. Two names are special: `seed` receives the seed, and a first parameter `c
 and adds that class's parameters to the scenario.
 """
 
-from __future__ import annotations
-
 import importlib
 import inspect
+from annotationlib import Format
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -101,7 +100,7 @@ class Scenario:
     @property
     def has_cluster(self) -> bool:
         """Whether the scenario's function has a `cluster` parameter, so that each run needs a `SimulatedCluster`."""
-        return "cluster" in inspect.signature(self.function).parameters
+        return "cluster" in inspect.signature(self.function, annotation_format=Format.STRING).parameters
 
     def resolve_parameters(self, given: Mapping[str, Any]) -> dict[str, list[Any]]:
         """Return the list of values to simulate for each scenario parameter, with `given` overriding the defaults.
@@ -159,7 +158,7 @@ class Scenario:
         With `record_timeline`, the returned `ScenarioRun` also holds the simulated cluster's events and host states
         over time.
         """
-        accepted = inspect.signature(self.function).parameters
+        accepted = inspect.signature(self.function, annotation_format=Format.STRING).parameters
         if self._takes_nodes_for_shards and "shards" in parameters:
             nodes = count_nodes(parameters["shards"], parameters["replicas"], has_node_count=False)
             parameters = parameters | {"nodes": nodes}
@@ -227,7 +226,7 @@ def scenario_from_function(function: Callable[..., Any], module: Any = None, sou
     the scenario.
     """
     docstring = inspect.getdoc(module if module is not None else function) or function.__name__.replace("_", " ")
-    parameters = inspect.signature(function).parameters
+    parameters = inspect.signature(function, annotation_format=Format.STRING).parameters
     defaults = dict(DEFAULTS) if "cluster" in parameters else {}
     for name, parameter in parameters.items():
         if name not in ("cluster", "seed"):

@@ -1,7 +1,5 @@
 """The text of `hashslot simulate SCENARIO --help`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

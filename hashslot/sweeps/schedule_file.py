@@ -1,7 +1,5 @@
 """The TOML schedules that `hashslot simulate` and `hashslot experiment` share. Performs I/O: reads files."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 import unicodedata

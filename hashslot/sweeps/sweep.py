@@ -3,8 +3,6 @@
 The order and results of the runs do not depend on the number of workers or on which finishes first.
 """
 
-from __future__ import annotations
-
 import gc
 import itertools
 import pickle

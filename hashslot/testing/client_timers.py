@@ -5,8 +5,6 @@ event loop's clock. freezegun stops both. Its ignore list is no remedy, because 
 client calls back. So the names that the clients' own modules use are replaced instead.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """`Cluster`: a local cluster for tests, with failures that happen only on request."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any

@@ -3,8 +3,6 @@
 The first client fetches and parses the reply, and later ones get copies of its entries, so that they share no state.
 """
 
-from __future__ import annotations
-
 import pickle
 from collections import UserDict
 from collections.abc import Mapping

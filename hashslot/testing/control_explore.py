@@ -1,7 +1,5 @@
 """REHEARSE EXPLORE on the control port: fault exploration for tests in any language."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

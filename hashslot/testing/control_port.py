@@ -5,8 +5,6 @@ command calls a method of `Cluster` or `Server`, so all languages get the same b
 and the launcher has no threads, because it forks.
 """
 
-from __future__ import annotations
-
 import hmac
 import os
 import select

@@ -1,7 +1,5 @@
 """The durations that the fixtures and the control port take."""
 
-from __future__ import annotations
-
 import warnings
 from datetime import timedelta
 

@@ -1,7 +1,5 @@
 """The URLs and redis-py clients of test servers, and base classes for those that hashslot's launcher does not run."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any

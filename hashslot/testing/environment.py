@@ -4,8 +4,6 @@ The server starts only with the first test. Until then its port is held without 
 import gets an error, and reaches no other server.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import socket

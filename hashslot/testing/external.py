@@ -1,7 +1,5 @@
 """`ExternalCluster`: lets the client fixtures use a cluster that hashslot did not start."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack, closing
 from typing import TYPE_CHECKING, Any
 

@@ -4,8 +4,6 @@ Every running server is reset once before each test, because a test can reach on
 fixture. What a session, module or class fixture writes becomes a seed layer, which lasts as long as that fixture.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Container, Iterator

@@ -5,8 +5,6 @@ time is read from the libraries' objects, because calling `time.time()` can make
 code must see the same times as without this module.
 """
 
-from __future__ import annotations
-
 import calendar
 import copy
 import functools

@@ -1,9 +1,8 @@
 """Checks the options of `Cluster`, `Server` and `SentinelGroup`, and converts them to node settings."""
 
-from __future__ import annotations
-
 import inspect
 import os
+from annotationlib import Format
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
@@ -84,7 +83,7 @@ def check_setting_names(names: Iterable[str], function: Callable[..., object]) -
         dashed = name.replace("_", "-").lower()
         if is_node_option(dashed):
             continue
-        parameters = inspect.signature(function).parameters.values()
+        parameters = inspect.signature(function, annotation_format=Format.STRING).parameters.values()
         own = [parameter.name.replace("_", "-") for parameter in parameters if parameter.kind != parameter.VAR_KEYWORD]
         nearest = find_nearest_option(dashed, own).replace("-", "_")
         hint = _HINTS.get(dashed) or (f"Did you mean {nearest!r}?" if nearest else "See docs/api.md and docs/settings.md.")

@@ -4,8 +4,6 @@ Users choose their own versions of pytest, the client libraries and the time moc
 A feature that needs their internals checks for those first, and all other features keep working.
 """
 
-from __future__ import annotations
-
 from importlib.metadata import version
 
 

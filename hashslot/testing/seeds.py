@@ -1,7 +1,5 @@
 """Seed layers: what a fixture has added to the test servers, recorded so that it can be applied again or taken away."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any

@@ -1,7 +1,5 @@
 """`SentinelGroup`: a primary, its replicas and Sentinel endpoints, for tests of Sentinel clients."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any

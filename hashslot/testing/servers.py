@@ -1,7 +1,5 @@
 """`ManagedServers`, which has the public members that all test servers share. The work is done in `parts/`."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from abc import ABC, abstractmethod

@@ -1,7 +1,5 @@
 """`Server`: a standalone server for tests."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Counts the requests that the targets of a pytest session have refused. Performs I/O: reads the nodes' files."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress

@@ -1,7 +1,5 @@
 """Separates the method of a unittest case from its `setUp` and `tearDown`, which pytest runs in the same phase."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import ExitStack
 from typing import Any

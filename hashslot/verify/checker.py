@@ -9,8 +9,6 @@ saw, and no search is needed:
   each has an operation that ended before one of the other's began (Gibbons and Korach, "Testing Shared Memories", 1997).
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left
 from collections import defaultdict

@@ -3,8 +3,6 @@
 Heavy modules are imported inside the command, because `hashslot --help` imports this module.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -1,7 +1,5 @@
 """The faults that `hashslot verify` injects into its own cluster, one at a time. Performs I/O: sockets and signals."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence

@@ -1,7 +1,5 @@
 """A history: every operation that clients attempted, with its start, end and outcome. No I/O."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from enum import StrEnum

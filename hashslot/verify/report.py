@@ -1,7 +1,5 @@
 """The result of `hashslot verify`, as text and as JSON. No I/O."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """One run of `hashslot verify`: start or find a cluster, record a history, and check it. Performs I/O: sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import Callable, Mapping, Sequence

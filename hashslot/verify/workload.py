@@ -1,7 +1,5 @@
 """The clients of `hashslot verify`: they read and write without retries, and record every attempt. Performs I/O: sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import sys

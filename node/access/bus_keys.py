@@ -4,8 +4,6 @@ A key is the SHA-256 digest of a password, because the ACL stores nothing else. 
 the user as which the nodes log in to each other, and any user that may replicate, and so can read everything anyway.
 """
 
-from __future__ import annotations
-
 from hashslot.gossip.login import MAX_OFFERED_KEYS, Keys
 from hashslot.node.access.launcher_login import CONTROL_USER
 from hashslot.node.access.user import DEFAULT_USER, User, hash_password

@@ -1,7 +1,5 @@
 """Look up commands the way ACL rules name them: individually or by category. No I/O."""
 
-from __future__ import annotations
-
 from functools import cached_property
 from weakref import WeakValueDictionary
 

@@ -3,8 +3,6 @@
 The file holds one user per line. Lines that start with `#` are comments, which ACL SAVE does not preserve.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from hashslot.node.access.catalog import CommandCatalog

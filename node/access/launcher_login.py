@@ -5,8 +5,6 @@ that sends `AUTH hashslot-control SECRET` is no ACL user: it may run every comma
 faults do not affect it. Performs I/O: reads that file.
 """
 
-from __future__ import annotations
-
 import hmac
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """ACL LOG: recent permission denials and authentication failures. No I/O."""
 
-from __future__ import annotations
-
 from collections import deque
 
 from msgspec import Struct

@@ -4,8 +4,6 @@ The subset covers common commands on keys that match a literal name or prefix, w
 Every other request is checked in Python.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Check requests against a user's selectors, which are compiled once per change of the user. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import IntEnum
 from functools import lru_cache

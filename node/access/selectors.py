@@ -6,8 +6,6 @@ The rules are defined at https://redis.io/docs/latest/operate/oss_and_stack/mana
 rules at https://valkey.io/topics/acl/.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

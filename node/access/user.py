@@ -1,7 +1,5 @@
 """An ACL user: its passwords, its selectors and the rules that change them. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from hashlib import sha256
 from hmac import compare_digest

@@ -1,7 +1,5 @@
 """A node's ACL users: authentication, permission checks, and the effect of ACL changes on connected clients."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
 from hashslot.node.access import permissions

@@ -12,8 +12,6 @@ The other exception is a transaction in which a script has used `redis.set_repl`
 with an `#AT` line before the EXEC, so that the commands and the position are either both loaded or both truncated.
 """
 
-from __future__ import annotations
-
 import errno
 
 from hashslot.cluster.synchronous.sync_state import INCOMPLETE_STORAGE, NO_STORAGE

@@ -10,8 +10,6 @@ a batch. `unsynced` is the number of bytes before the batch that were not known 
 No batch ends at the end of a sector: its header then gets a space. So the byte after an intact batch is never stale.
 """
 
-from __future__ import annotations
-
 import re
 
 from msgspec import Struct

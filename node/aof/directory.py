@@ -12,8 +12,6 @@ No write is acknowledged before all files that it depends on are durable, with t
 process has only found, which may have been copied from a backup a moment ago.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import threading
@@ -128,7 +126,7 @@ class AofDirectory:
         if not self._manifest_was_read:
             try:
                 self._read_manifest()
-            except (ManifestError, OSError):
+            except ManifestError, OSError:
                 self._skip_orphaned_files()
 
     def _skip_orphaned_files(self) -> None:
@@ -330,7 +328,7 @@ class AofDirectory:
         """Return whether the AOF and the RDB file `snapshot` are unchanged since `mark_as_covered_by`."""
         try:
             return self._covered_marker.read_bytes() == self._describe_files() + _identify_snapshot(snapshot)
-        except (OSError, ManifestError):
+        except OSError, ManifestError:
             return False
 
     def _is_outdated(self) -> bool:
@@ -338,7 +336,7 @@ class AofDirectory:
         try:
             is_marked = self._outdated_marker.read_bytes() == self._describe_files()
             return is_marked and (Path(self._config.dir) / self._config.dbfilename).is_file()
-        except (OSError, ManifestError):
+        except OSError, ManifestError:
             return False
 
     def _set_aside(self) -> None:

@@ -1,7 +1,5 @@
 """The position annotation in an AOF, and checks that distinguish a truncated file from a corrupt one."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from pathlib import Path

@@ -6,8 +6,6 @@ outdated. No crash makes a file shorter than that, so only a loss of acknowledge
 It also distinguishes a torn write from damage to the last batches, whose fsync no later batch records (`verified_file.py`).
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path
@@ -38,7 +36,7 @@ def read_length(path: Path) -> int:
     try:
         record = get_record_path(path).read_bytes()
         return int(record) if record == _FORMAT % int(record) else 0
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0
 
 

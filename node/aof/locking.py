@@ -3,8 +3,6 @@
 An AOF is identified by `appenddirname` and `appendfilename` together, so servers that differ in either can share a `dir`.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import IO
 

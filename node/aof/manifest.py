@@ -6,8 +6,6 @@ The format is that of Redis 7: one base, the incremental files that follow it, a
     file appendonly.aof.5.incr.aof seq 5 type i
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from msgspec import Struct

@@ -6,8 +6,6 @@ fsynced zeros need not, and such a write can bypass the page cache. PostgreSQL f
 The zeros are appended with O_APPEND, so they cannot overwrite a batch even if the writes overtake them.
 """
 
-from __future__ import annotations
-
 import mmap
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Read an AOF without running its commands, for the tools. Performs I/O: reads files."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 

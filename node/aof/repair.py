@@ -3,8 +3,6 @@
 Damage takes acknowledged writes away, so the node must not claim to have them. `length_record.py` remembers that.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from contextlib import suppress

@@ -9,8 +9,6 @@ An AOF's timestamps give the node's data at any second, and the records say whic
 which of its files, and between which replication offsets (`role_log.py`).
 """
 
-from __future__ import annotations
-
 import math
 from contextlib import suppress
 from pathlib import Path

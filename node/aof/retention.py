@@ -7,8 +7,6 @@ The files are read again only after a change, or when one has to go. They age on
 so neither a step of the wall clock nor a stop uses up their time.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import shutil

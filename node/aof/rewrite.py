@@ -11,8 +11,6 @@ If there is no valid AOF for the incremental file to extend (`from_scratch`), th
 the base.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hashslot.node.aof.directory import AofDirectory

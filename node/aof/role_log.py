@@ -5,8 +5,6 @@ the node's role, slots, history or open file appends a `RoleRecord`. Once a seco
 overwrites its last record with the present time and offset. That is never fsynced, because an earlier end is true too.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Callable, Container

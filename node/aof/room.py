@@ -3,8 +3,6 @@
 A running node does that before its disk is full. But a start writes files before any node runs, so it must make room too.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterable, Sequence
 from contextlib import suppress

@@ -10,8 +10,6 @@ Only zeros follow it in the file of a running node (`prepared_space.py`). Anythi
 - Plain requests, which a server without checksums has appended. They are content, like any file of such a server.
 """
 
-from __future__ import annotations
-
 import os
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence

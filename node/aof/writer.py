@@ -14,8 +14,6 @@ loop, as Redis does, for as long as the disk is quick. In prepared space (`prepa
 A synchronous node stops waiting if the disk stalls (`brief_fsync.py`), and counts one that stays stalled as unwritable.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections import deque

@@ -4,8 +4,6 @@ The server (`net/server.py`) supplies the time and performs the node's requests 
 clock and inspect those requests instead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import cache
 from importlib import import_module

@@ -12,8 +12,6 @@ clients, so that they see no errors. If that replica does not take over, the pri
 It waits only for nodes that are still running, so stopping all nodes at once takes no longer than without the flag.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable, Collection
 

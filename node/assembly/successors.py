@@ -4,8 +4,6 @@ The offsets on the cluster bus are old, so a replica that has just stalled looks
 primary therefore goes by the acknowledgements on its replication links.
 """
 
-from __future__ import annotations
-
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.synchronous import sync_queries
 from hashslot.gossip.detector import quorum

@@ -3,8 +3,6 @@
 The build hook runs this file before hashslot is installed, so it may import only the standard library.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import os

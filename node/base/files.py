@@ -3,8 +3,6 @@
 Use `sync_file` instead of `os.fsync`, and `open_descriptor` instead of `os.open`.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

@@ -5,8 +5,6 @@ its arguments in memory, which Python cannot do portably. So a `hashslot` proces
 started with masked ones, and finds the real ones in a variable.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

@@ -5,8 +5,6 @@ parts such as search and Lua on first use, and would then find no file, or one o
 modules before it starts, and imports them from memory. That is also faster than Python's search for each file.
 """
 
-from __future__ import annotations
-
 import marshal
 import os
 import struct
@@ -81,7 +79,7 @@ class PinnedModules:
                 pyc_path = pyc_prefix + stem + pyc_suffix
                 try:
                     loader = _PinnedLoader(name, entry.path, pyc_path)
-                except (OSError, SyntaxError):  # It may be a stray file. Otherwise, importing it reports the error.
+                except OSError, SyntaxError:  # It may be a stray file. Otherwise, importing it reports the error.
                     continue
                 self._specs[name] = spec = ModuleSpec(name, loader, origin=entry.path)
                 spec.has_location, spec.cached = True, pyc_path

@@ -3,8 +3,6 @@
 The formats are `pid:role date time level text` (legacy), logfmt and JSON. Performs I/O: the log file and syslog.
 """
 
-from __future__ import annotations
-
 import faulthandler
 import json
 import logging

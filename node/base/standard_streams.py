@@ -5,8 +5,6 @@ PYTHONUNBUFFERED, they may write only a part of the data. A closed stream is Non
 remedy, because other processes share that flag.
 """
 
-from __future__ import annotations
-
 import errno
 import io
 import os

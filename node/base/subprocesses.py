@@ -1,7 +1,5 @@
 """Command lines and environments for subprocesses that run this installation of hashslot."""
 
-from __future__ import annotations
-
 import gc
 import os
 import site

@@ -1,7 +1,5 @@
 """Messages for errors that come from the node's surroundings: the operating system, or an incomplete installation."""
 
-from __future__ import annotations
-
 import errno
 
 ADDRESS_IN_USE = "Address already in use"

@@ -1,7 +1,5 @@
 """The version numbers that a node reports, and the Redis and Valkey versions that it can emulate."""
 
-from __future__ import annotations
-
 import re
 from functools import cache
 from typing import NamedTuple

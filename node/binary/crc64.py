@@ -3,8 +3,6 @@
 `crc64(b"123456789")` is 0xe9c6d914c4b8d9ca. `crc64(data, previous)` continues from an earlier result.
 """
 
-from __future__ import annotations
-
 import warnings
 from typing import Protocol
 

@@ -1,7 +1,5 @@
 """The exceptions of reading and writing RDB data."""
 
-from __future__ import annotations
-
 
 class RdbError(Exception):
     """The input is not valid RDB, or uses an unsupported feature. Has a `reason` and, if known, an `offset` in the input."""

@@ -1,7 +1,5 @@
 """Intsets, the sorted arrays of integers inside small sets: width in bytes (4), count (4), values, all little-endian."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import pairwise
 from struct import Struct, unpack_from

@@ -4,8 +4,6 @@ Layout: total bytes (4, little-endian), number of entries (2, 65535 if unknown),
 encoding, its data and its backlen: its own length, in a form that can be read backwards.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from struct import Struct
 

@@ -4,8 +4,6 @@ Without either, strings are written uncompressed, which every server reads, and 
 decoder in Python.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hashslot.node.binary.errors import RdbError

@@ -4,8 +4,6 @@ Reading never allocates memory on the basis of a declared length. Missing bytes 
 decides whether to wait or to fail. Writing uses lookup tables, because every full sync depends on its speed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from struct import Struct
 

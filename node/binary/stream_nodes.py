@@ -8,8 +8,6 @@ A node's `head` is the master entry without its two counters, and its `body` hol
 ms * 2^64 + sequence.
 """
 
-from __future__ import annotations
-
 from array import array
 
 from hashslot.node.binary.errors import RdbError

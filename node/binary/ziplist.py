@@ -5,8 +5,6 @@ little-endian, then the entries and 0xFF. An entry is the previous entry's lengt
 (hashes before Redis 2.6) is a count, the pairs and 0xFF.
 """
 
-from __future__ import annotations
-
 from struct import Struct
 
 from hashslot.node.binary.errors import RdbError

@@ -1,7 +1,5 @@
 """Close a client's connection from the server's side, as for CLIENT KILL, ACL DELUSER or a change of role."""
 
-from __future__ import annotations
-
 from hashslot.node.clients.blocking import BlockedClients
 from hashslot.node.clients.offset_waits import ReplyGate
 from hashslot.node.clients.pubsub import PubSub

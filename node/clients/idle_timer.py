@@ -4,8 +4,6 @@ As in Redis, both input and output that reaches the socket count as activity. Th
 tasks, so requests and replies cost nothing extra, and a connection is never taken for idle too early.
 """
 
-from __future__ import annotations
-
 
 class IdleTimer:
     """Remembers when the traffic of one connection was last seen to change."""

@@ -22,8 +22,6 @@ cannot spare only those clients: it does not know which connections share a pool
 only with its next command, when the application may have subscribed or blocked since.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from itertools import groupby
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """MONITOR: show each request to the clients that have asked for it. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hashslot.node.protocol.output_labels import add_label

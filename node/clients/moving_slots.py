@@ -6,8 +6,6 @@ know of the move, and consecutive moves are batched into at most one notificatio
 `SlotsMigrating` and `SlotsMigrated` strictly alternate, so a client that counts them ends at zero.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 

@@ -9,8 +9,6 @@ go only to this node's subscribers.
 Defined at https://redis.io/docs/manual/keyspace-notifications/.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -6,8 +6,6 @@ message is encoded once per protocol version, however many clients receive it.
 Defined at https://redis.io/docs/interact/pubsub/ and in Redis's `pubsub.c`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """On a standalone replica, redirect clients that sent CLIENT CAPA REDIRECT to the primary."""
 
-from __future__ import annotations
-
 from hashslot.node.state.client import Client, SlowPathFlags
 from hashslot.node.state.core import NodeCore
 

@@ -4,8 +4,6 @@ Thousands of consumers of one group may wait on a stream, and a new entry serves
 nothing, the rest need not run: they would find nothing either.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import Struct

@@ -7,8 +7,6 @@ Invalidations caused by a client's own request follow its reply. BCAST clients g
 iteration. Defined at https://redis.io/docs/latest/develop/reference/client-side-caching/ and in Redis's `tracking.c`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Final

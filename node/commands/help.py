@@ -1,7 +1,5 @@
 """The HELP subcommand of container commands, generated from the syntax and summary of each subcommand."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from textwrap import wrap
 

@@ -1,7 +1,5 @@
 """Run a query in slices of a millisecond, so that other clients are served meanwhile. No I/O."""
 
-from __future__ import annotations
-
 from hashslot.node.base.logs import log
 from hashslot.node.keyspace.memory_accounts import MemoryAccount
 from hashslot.node.memory.working import SMALL_QUERY_BYTES, WorkingMemory

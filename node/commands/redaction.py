@@ -1,7 +1,5 @@
 """Remove passwords from requests before MONITOR or a log shows them."""
 
-from __future__ import annotations
-
 from hashslot.node.commands.generic import migrate
 from hashslot.node.protocol.registry import Args
 from hashslot.node.settings.config import BY_NAME

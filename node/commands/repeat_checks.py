@@ -3,8 +3,6 @@
 The checks run before the handlers, so a request is refused before it has allocated or changed anything.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial

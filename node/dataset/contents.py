@@ -1,7 +1,5 @@
 """Everything that RDB data holds: keys, function libraries and the catalog of search indexes. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 
 from msgspec import Struct

@@ -6,8 +6,6 @@ starts from the file resumes exactly there. A cluster node also records its shar
 that restarts together with its primary (`cluster/failover/restarts.py`); other servers ignore that field.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -13,8 +13,6 @@ The native engine has no rules of its own: in any of these states it leaves the 
 `tests/system/oracle/test_admission.py` compares all combinations with real servers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Reject HTTP requests, which a web page can make a browser send to this node (cross-protocol scripting)."""
 
-from __future__ import annotations
-
 from hashslot.node.base.logs import log
 from hashslot.node.protocol.resp import NO_REPLY, Reply
 from hashslot.node.state.client import Client

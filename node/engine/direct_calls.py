@@ -4,8 +4,6 @@ A direct call skips the connection and the executor, which cost many times as mu
 admitted the request by its own checks, and only synchronizes the state that the handler's kind can read or change.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 
 from hashslot.node.protocol.registry import Command, Flag

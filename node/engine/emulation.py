@@ -4,8 +4,6 @@ Only what clients see changes. The table keeps every command, because this node'
 migration may send any of them. A node without the setting has a plain `CommandTable`, whose requests are not checked.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from dataclasses import replace

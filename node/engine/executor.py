@@ -5,8 +5,6 @@ slots. Any special state of the client or the node sets a bit in the mask (`Slow
 the checks of `admission.py`, in the order of Redis's `processCommand`.
 """
 
-from __future__ import annotations
-
 from binascii import crc_hqx
 from collections.abc import Iterator, Sequence
 from functools import partial

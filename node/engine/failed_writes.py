@@ -5,8 +5,6 @@ the request's keys are propagated as they now are. If that may not cover all cha
 copies (`replication/divergence.py`).
 """
 
-from __future__ import annotations
-
 from hashslot.cluster.slots import key_slot
 from hashslot.node.base.logs import log
 from hashslot.node.persistence.options import RDB_VERSION_OLDEST_WRITTEN, SaveOptions

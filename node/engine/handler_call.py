@@ -1,7 +1,5 @@
 """The one place where the executor calls a command's handler. `native/net/adapter.pxi` is the native engine's."""
 
-from __future__ import annotations
-
 from hashslot.node.engine.terminated_tokens import retry_with_trimmed_tokens
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import Args, Command

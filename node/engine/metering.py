@@ -4,8 +4,6 @@ While a meter is registered, `SlowPathFlags.MEASURED` sends every request throug
 nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hashslot.node.engine.admission import SCRIPT_COMMANDS

@@ -4,8 +4,6 @@ An application may swallow the error, and counters would not survive a reset or 
 own, and logs only if the program that runs the nodes has created the directory.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections import Counter

@@ -5,8 +5,6 @@ make all of its changes. Past the limit, its writes therefore run and keep their
 reads do not run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -5,8 +5,6 @@ expired key. The AOF records that stream, and a client's replies wait until its 
 relies on would be lost with those side effects, so they are left out of its `write_offset`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hashslot.node.aof.append_only_file import AppendOnlyFile

@@ -1,7 +1,5 @@
 """Complete a request that the native engine has begun, and whose script has exceeded `busy-reply-threshold`. No I/O."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable
 from contextlib import ExitStack

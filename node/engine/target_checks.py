@@ -5,8 +5,6 @@ flag is cleared when the connection turns out to be another node's or a tool's. 
 with testing, and is no access control. Without a target, no connection has the flag, and nothing here runs.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

@@ -4,8 +4,6 @@ valkey-cli relies on that: it sends SLOTSRANGE with its terminator. Handlers com
 fails at first. It is then run again without the terminators, which leaves all other requests and all values as they are.
 """
 
-from __future__ import annotations
-
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.key_flags import find_keys_and_flags
 from hashslot.node.protocol.registry import Args, Command

@@ -1,7 +1,5 @@
 """What the reply to EXEC reveals in a synchronous shard (`node/protocol/output_labels.py`). No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hashslot.node.engine.admission import is_slot_assignment

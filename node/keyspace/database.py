@@ -7,8 +7,6 @@ Value types are defined in `node/types/`. A string is `bytes`, `int` (if that is
 `bytearray` (once modified in place). Every other type has its own class.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Any, Protocol

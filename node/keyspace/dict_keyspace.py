@@ -3,8 +3,6 @@
 The native `Keyspace` has the same interface over its own hash tables. `node/keyspace/database.py` selects between them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from itertools import islice
 from sys import getsizeof

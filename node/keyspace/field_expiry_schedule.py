@@ -1,7 +1,5 @@
 """When to check which hash for expired fields."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hashslot.node.types.tables.score_tables import create_score_table

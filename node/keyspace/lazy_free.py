@@ -5,8 +5,6 @@ container (a running snapshot, a deferred reply), it is simply released. The alg
 the value types, and a new type needs no support here.
 """
 
-from __future__ import annotations
-
 import gc
 from array import array
 from collections import deque

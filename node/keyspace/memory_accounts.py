@@ -4,8 +4,6 @@ On the native engine, every change of the allocator's count is charged to the ac
 no such count, and estimates what the account's owner refers to.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator
 from contextlib import closing
 from typing import cast

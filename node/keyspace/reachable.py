@@ -4,8 +4,6 @@ The search follows generators, containers, `Struct`s and `RowHolder`s. It stops 
 the node or its keys. A large container is estimated from a sample of its elements.
 """
 
-from __future__ import annotations
-
 import gc
 from array import array
 from collections import deque

@@ -10,8 +10,6 @@ stays valid for any later ordering, because remaining entries only move down, bu
 served without the listing drops it, and a dropped listing is simply rebuilt.
 """
 
-from __future__ import annotations
-
 from itertools import islice
 from typing import Any
 

@@ -5,8 +5,6 @@ new size when it is next settled, between commands. A string's size is exact. Th
 samples (`value_size.py`) and recorded, so that exactly as much is subtracted later as was added.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from sys import getsizeof
 from typing import Any

@@ -12,8 +12,6 @@ last complete request or transaction (`aof-load-truncated`). Malformed bytes nea
 unchanged.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial

@@ -4,8 +4,6 @@ The node listens from the start and replies -LOADING; loading runs in slices of 
 file that cannot be read to its end aborts startup: the log says where it is damaged, and it is not overwritten.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import BinaryIO

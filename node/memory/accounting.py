@@ -9,8 +9,6 @@ adds the sizes of the buffers.
 Lua allocates from the C library, so the memory of scripts is never counted.
 """
 
-from __future__ import annotations
-
 import builtins
 from collections.abc import Callable, Sequence
 from typing import Any, Protocol

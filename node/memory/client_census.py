@@ -4,8 +4,6 @@ Code that serves a client, or changes it from outside, enters it in `changed`. O
 only their connections get a periodic check (`node/net/clients/connection_checks.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec import Struct

@@ -4,8 +4,6 @@ As in Redis, clients are grouped into power-of-two size classes and the largest 
 and clients that set CLIENT NO-EVICT are never evicted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 

@@ -7,8 +7,6 @@ them. A frozen object is still freed when its last reference goes, but a frozen 
 must break its cycles when it ends.
 """
 
-from __future__ import annotations
-
 import gc
 from time import thread_time_ns
 

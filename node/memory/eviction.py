@@ -5,8 +5,6 @@ is least recently used, least frequently used or first to expire is chosen. The 
 C (`eviction.h`); this module implements them for the Python engine.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from typing import NamedTuple, Protocol
 

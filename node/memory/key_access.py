@@ -16,8 +16,6 @@ The frequency is Redis's logarithmic counter (`evict.c`). It ranges from 0 to 25
 probability, and drops by one every `lfu-decay-time` minutes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 

@@ -5,8 +5,6 @@ Before each write, the native engine compares its allocator's count with the lim
 sets that flag after every write, because it knows a value's new size only once it has measured it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from operator import attrgetter
 from typing import Protocol

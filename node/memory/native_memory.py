@@ -1,7 +1,5 @@
 """The native engine's memory accounting, access records and choice of keys to evict. Only that engine imports this."""
 
-from __future__ import annotations
-
 import _tracemalloc
 from collections.abc import Sequence
 from typing import Any, cast

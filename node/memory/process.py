@@ -1,7 +1,5 @@
 """Query the operating system for this process's memory use. Performs I/O: /proc and system calls."""
 
-from __future__ import annotations
-
 import ctypes
 import mmap
 import os
@@ -28,7 +26,7 @@ def read_resident_bytes() -> int:
         return _read_working_set_on_windows()[0]
     try:
         return int(os.pread(_open_statm(os.getpid()), 128, 0).split()[1]) * mmap.PAGESIZE
-    except (OSError, ValueError, IndexError, AttributeError):
+    except OSError, ValueError, IndexError, AttributeError:
         return read_peak_resident_bytes()
 
 
@@ -81,7 +79,7 @@ def read_total_memory_bytes() -> int:
         return _read_total_memory_on_windows()
     try:
         return os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
-    except (ValueError, OSError, AttributeError):
+    except ValueError, OSError, AttributeError:
         return 0
 
 

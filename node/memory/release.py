@@ -3,8 +3,6 @@ times of deleted hashes, compacting the native heap, and returning free memory t
 decides what is evicted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from hashslot.node.keyspace.database import Database

@@ -1,7 +1,5 @@
 """Estimate the size of one key and its value, for MEMORY USAGE and lazy eviction."""
 
-from __future__ import annotations
-
 from hashslot.node.keyspace.database import Database
 from hashslot.node.keyspace.value_size import SAMPLES, estimate_value_size
 

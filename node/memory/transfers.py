@@ -7,8 +7,6 @@ Output that goes to a thread must be freed on the event loop. An account is char
 count while it is active, so what another thread frees meanwhile would be subtracted twice, and keys would be evicted.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Any

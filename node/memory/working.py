@@ -4,8 +4,6 @@ Redis runs a query in one step, so eviction never sees its temporary memory. Her
 slices, and would evict keys to make room for it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 from hashslot.node.keyspace.lazy_free import LazyFreeQueue

@@ -8,8 +8,6 @@ The result is stored in nodes.conf, in the same write as the change of owner (`K
 from an older RDB file would report the keys of every migration since as lost.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from hashslot.cluster.discarded_keys import DiscardCause, KeyCustody

@@ -4,8 +4,6 @@ Each set is an RDB file `NAME.rdb` and a record `NAME.json`, in a subdirectory o
 nodes.conf, because several nodes may share a `dir`. The data is written to `NAME.tmp`, which a restart deletes.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import threading

@@ -7,8 +7,6 @@ A save that fails or reaches its limit still ends, and its record says so. Keepi
 and keep a demoted primary from replicating, until an operator steps in.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 

@@ -4,8 +4,6 @@ No client can write to these slots, so a key changes only in rare cases such as 
 kept then. Commands on other slots stay on the fast path.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from itertools import islice

@@ -3,8 +3,6 @@
 A pipeline of SETSLOTs for different slots runs on meanwhile, so that its handovers share their messages and saves.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from hashslot.cluster.machine import ClusterMachine

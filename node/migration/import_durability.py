@@ -4,8 +4,6 @@ The source deletes its copy after the takeover. By then, the keys must be able t
 target.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from hashslot.cluster.failover import write_confirmation

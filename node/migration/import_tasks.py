@@ -4,8 +4,6 @@ A task is the handle that the caller gets; the work is done by the job that the 
 are reported as tasks, with Redis's state names.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 

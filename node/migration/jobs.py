@@ -5,8 +5,6 @@ connection that the source opened. A replica has import jobs too: they track its
 same slots.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress

@@ -8,8 +8,6 @@ Reads are served, because no newer value can exist until the key is deleted here
 Requests take the slow path only while some key is in transit.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Callable, Iterator, Sequence
 from enum import Enum

@@ -3,8 +3,6 @@
 The connection gets one piece at a time, because its own buffer cannot be measured: it has an overhead for each write.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """The output of one export: the keys of its slots, in slices, followed by the writes to them. No I/O."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from hashslot.cluster.resharding import migration

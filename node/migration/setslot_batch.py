@@ -4,8 +4,6 @@ Resharding sends four such commands per slot, and a durable write takes several 
 at once on this node, also for its clients; other nodes learn of it when it is on disk.
 """
 
-from __future__ import annotations
-
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.node.protocol.deferred import Deferred
 from hashslot.node.protocol.errors import CommandError

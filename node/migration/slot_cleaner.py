@@ -19,8 +19,6 @@ startup, and when it is promoted. Only a promotion in a shard with other servers
 lack the marks and the claims.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from itertools import islice
 

@@ -4,8 +4,6 @@ Writes to a slot wait while an export has paused it, and while its handover by S
 (`cluster/ownership/handovers.py`). The later requests of the client that has sent the SETSLOT NODE wait too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from hashslot.cluster.ownership.setslot import SetSlotRequest

@@ -9,8 +9,6 @@ sent first and back to back, so that none is left when writes resume. If a write
 value is detached as for an RDB file, and the write is queued behind it. One that cannot be detached is encoded at once.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice

@@ -4,8 +4,6 @@ The replication stream has them ahead of the keys (`slot_cleaner.py` says why). 
 stream, so it must have them too. Other servers skip the field.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import msgspec
@@ -44,5 +42,5 @@ def read_snapshot_slots(aux_fields: Mapping[bytes, bytes]) -> SnapshotSlots:
     """Return the state of slot migrations stored in an RDB's `aux_fields`. It is empty if missing or malformed."""
     try:
         return msgspec.json.decode(aux_fields.get(_AUX_FIELD, b"{}"), type=SnapshotSlots)
-    except (msgspec.DecodeError, UnicodeError):
+    except msgspec.DecodeError, UnicodeError:
         return SnapshotSlots()

@@ -7,8 +7,6 @@ in its stream what the bus says about each slot that it gains: the record, and i
 The command is `REPLCONF GETACK * CLAIM node-id config-epoch records`. Other servers see a plain GETACK.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hashslot.cluster.ownership.numbers import records_to_bits

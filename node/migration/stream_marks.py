@@ -4,8 +4,6 @@ A replica that has the marks can continue a key-by-key migration after a failove
 strays (`slot_cleaner.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from hashslot.cluster.ownership.setslot import SetSlotRequest, SlotAction

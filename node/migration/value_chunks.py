@@ -6,8 +6,6 @@ and an aborted import deletes it like any key. The partly decoded value is only 
 it, after a restart or a full sync, decodes the string again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import partial
 from sys import getsizeof

@@ -1,7 +1,5 @@
 """Encode a key as the requests that an atomic slot migration sends for it, according to what the target supports. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec import Struct

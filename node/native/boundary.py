@@ -6,8 +6,6 @@ is compared with its class and with what the engine was compiled for. The attrib
 wake-up are members of C structures instead, which shared_fields.py declares.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from types import MemberDescriptorType
 

@@ -10,8 +10,6 @@ annotations in the module, Cython sees only these:
 - For a local variable, also `bytes` and `float`. `bytes` then excludes its subclasses.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Collection
 from functools import cache

@@ -6,8 +6,6 @@ ordinary attributes. Both sides use the same memory, so there is no copy that co
 bits. The subclasses initialize and document the attributes.
 """
 
-from __future__ import annotations
-
 from hashslot.node.native.boundary import check_shared_fields
 from hashslot.node.native.choice import prefer_native
 

@@ -7,8 +7,6 @@ suspended where the system supports that. It is offset to equal Unix time at pro
 returns how far the wall clock has been adjusted since. Key expiry and all displayed times use the wall clock.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from functools import partial

@@ -4,8 +4,6 @@ It ticks ten times a second, but sleeps through the ticks that have nothing to d
 costs as much as a dozen requests.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Ration a node's periodic work, so that its cost follows the node's activity and not its number of connections."""
 
-from __future__ import annotations
-
 from hashslot.node.assembly.node import Node
 from hashslot.node.state.client import SlowPathFlags
 from hashslot.node.types.documents.json import OPEN_DOCUMENTS

@@ -4,8 +4,6 @@ The `Node` (`node/assembly/node.py`) makes the decisions. This module supplies i
 bus, and performs the actions that it requests.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os
@@ -310,7 +308,7 @@ class NodeServer:
 
         try:
             self.loop.add_signal_handler(number, on_signal)
-        except (NotImplementedError, RuntimeError):  # The Windows event loop does not support signal handlers.
+        except NotImplementedError, RuntimeError:  # The Windows event loop does not support signal handlers.
             signal.signal(number, lambda *_: self.loop.call_soon_threadsafe(on_signal))
 
     def request_shutdown(self, setting: str = "shutdown-on-sigterm") -> None:

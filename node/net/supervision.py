@@ -1,7 +1,5 @@
 """Report readiness and shutdown to systemd or upstart (the `supervised` setting). Performs I/O: sockets and signals."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

@@ -3,8 +3,6 @@
 Redis saves them as module data, which a server without that module refuses to load. An aux field is skipped instead.
 """
 
-from __future__ import annotations
-
 from hashslot.cluster.catalog import Catalog
 
 CATALOG_AUX_FIELD = b"hashslot-catalog"

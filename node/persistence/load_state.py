@@ -1,7 +1,5 @@
 """Whether the node is loading its files at startup. No I/O."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from hashslot.node.state.client import SlowPathFlags

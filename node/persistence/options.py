@@ -1,7 +1,5 @@
 """Options for writing RDB: the thresholds for compact encodings, compression, and the RDB version."""
 
-from __future__ import annotations
-
 from msgspec import Struct, field
 
 RDB_VERSION = 11

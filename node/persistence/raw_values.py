@@ -7,8 +7,6 @@ encoded again, because its bytes mean nothing elsewhere.
 On request, the native engine collects the keys that it can read in a `RawKeyTable`, whose meaning `list_records` defines.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator
 from functools import partial
 from typing import Any

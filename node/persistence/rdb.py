@@ -3,8 +3,6 @@
 Neither touches a file or a socket. They serve BGSAVE, full syncs and AOF bases alike.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from struct import Struct
 

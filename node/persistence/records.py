@@ -1,7 +1,5 @@
 """The records that `RdbReader` produces. The reader never modifies a record after returning it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -8,8 +8,6 @@ whose key order depends on the concurrent writes. RDB files, AOF bases and full 
 `snapshot_cursors.py` tracks which keys have been reached. The native engine encodes common values itself.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from itertools import islice

@@ -5,8 +5,6 @@ into buckets by key hash, and only the keys of the current bucket (the batch) ar
 engine, each key has a bit that says whether it was written.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import TYPE_CHECKING, Any

@@ -5,8 +5,6 @@ After a crash at any moment, the file has either the old or the new content. A b
 hundreds of megabytes is slow, so a background save leaves all of this to a thread.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys
@@ -179,7 +177,7 @@ def _may_be_in_use(pid: int) -> bool:
         return False
     try:
         os.kill(pid, 0)
-    except (ProcessLookupError, OverflowError):
+    except ProcessLookupError, OverflowError:
         return False
     except OSError:
         return True

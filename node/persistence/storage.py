@@ -4,8 +4,6 @@ A cluster node saves the name in nodes.conf. An AOF that is written but not fsyn
 not that of the operating system, so its name includes the identity of the current boot.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from functools import cache
@@ -42,7 +40,7 @@ def _read_macos_boot_id() -> str:
     size = ctypes.c_size_t(len(value))
     try:
         status = ctypes.CDLL(None).sysctlbyname(b"kern.bootsessionuuid", value, ctypes.byref(size), None, ctypes.c_size_t(0))
-    except (AttributeError, OSError):
+    except AttributeError, OSError:
         return ""
     return "" if status else value.value.decode("ascii")
 

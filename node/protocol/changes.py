@@ -6,8 +6,6 @@
 Valkey has the changes up to Redis 7.2. For a later one that it has, `since` is `Releases(...)` or `only_in_valkey(...)`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Find the arguments of a request that are database numbers."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hashslot.node.protocol.registry import Args

@@ -1,7 +1,5 @@
 """Error replies shared by several commands, with Redis's exact texts (see the shared objects in `server.c`)."""
 
-from __future__ import annotations
-
 from hashslot.node.base.system_errors import describe_missing_package
 from hashslot.node.protocol.output_labels import Reveals
 

@@ -1,7 +1,5 @@
 """How a request accesses each of its keys, for COMMAND GETKEYSANDFLAGS and ACL checks."""
 
-from __future__ import annotations
-
 from hashslot.node.protocol.registry import Args, Command, KeySpec
 
 KeyUse = tuple[int, str]

@@ -6,8 +6,6 @@ looks like any other message. Output without a label reveals a write. A read wai
 has no uncommitted writes (`node/replication/uncommitted.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from enum import IntEnum
 from typing import ClassVar

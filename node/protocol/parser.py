@@ -10,8 +10,6 @@ and buffers partial requests:
 - If the chunk ends inside a request, the scanner takes that last part, and sees the next chunk first.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Any
@@ -120,7 +118,7 @@ def _parse_with_hiredis(data: bytes) -> list[Args] | None:
             feed(_END_MARKER)
             if gets() == b"":
                 return requests
-    except (hiredis.ProtocolError, TypeError):
+    except hiredis.ProtocolError, TypeError:
         pass
     _feed, _gets = _new_reader()
     return None

@@ -10,8 +10,6 @@ The syntax line names the command, and COMMAND DOCS derives the argument descrip
 https://redis.io/docs/reference/command-tips/ and /key-specs/, and in Redis's `src/commands/README.md`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from copy import copy
 from dataclasses import dataclass, field

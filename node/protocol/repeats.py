@@ -4,8 +4,6 @@ A short request can name a large value many times, as in `MGET k k k ...`, so th
 by the data. Each value may be used a few times for free. The bytes of all further uses are added up, and limited.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Hashable
 

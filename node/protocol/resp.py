@@ -31,8 +31,6 @@ Handlers return plain Python values, and only this module defines their wire for
     EncodedReply           unchanged               unchanged
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Any, Final
 

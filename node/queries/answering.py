@@ -1,7 +1,5 @@
 """A shard's side of a query over the whole cluster: run a task on the slots that this node serves throughout. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import closing
 from importlib import import_module

@@ -1,7 +1,5 @@
 """The requests with which the nodes of a cluster compare and change their catalogs (`cluster/catalog.py`). No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 

@@ -4,8 +4,6 @@
 index sends none of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import partial
 

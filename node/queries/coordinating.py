@@ -1,7 +1,5 @@
 """The coordinator's side of a query over the whole cluster. `cluster/scatter_gather.py` decides whom to ask. No I/O."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec import Raw, msgpack

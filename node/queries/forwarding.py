@@ -1,7 +1,5 @@
 """Forward a request to the node that holds its cursor. A cursor's ID contains that node's tag. No I/O."""
 
-from __future__ import annotations
-
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.resp import EncodedReply, Reply
 from hashslot.node.protocol.steps import Steps

@@ -1,7 +1,5 @@
 """Run a task on the shards that hold the keys of a query. No I/O."""
 
-from __future__ import annotations
-
 from hashslot.node.protocol.steps import Steps
 from hashslot.node.queries.local_shard import LocalShard
 from hashslot.node.queries.tasks import ALL_KEYS, ShardTask, run_task

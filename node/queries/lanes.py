@@ -5,8 +5,6 @@ makes room for another, up to `_OVERFLOW` times the width of its lane, so that a
 If the node refuses another connection, the lane makes do with those that it has.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable
 from enum import Enum, auto

@@ -1,7 +1,5 @@
 """This node as the shard of a query: the subsystems that a query uses, and the keys that it must leave out. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Send requests to other nodes, and wait for their replies inside a query. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """The tasks of a query, which each shard runs on its own keys. No I/O."""
 
-from __future__ import annotations
-
 from typing import Any, ClassVar, Protocol
 
 from msgspec import Struct

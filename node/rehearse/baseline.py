@@ -1,7 +1,5 @@
 """The saved states to which REHEARSE returns a node between an application's tests."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

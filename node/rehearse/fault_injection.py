@@ -3,8 +3,6 @@
 This costs nothing when unused: requests are matched against faults only while `SlowPathFlags.FAULT_INJECTION` is set.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial

@@ -3,8 +3,6 @@
 Both engines record only the beginning of each request and reply, and nothing is parsed before a report asks for it.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence

@@ -14,8 +14,6 @@ Performs I/O: files. It holds the state that must be the same on all nodes at on
     lock        on Windows, locked by the node that is appending to one of these files
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import sys
@@ -53,7 +51,7 @@ class RehearseDirectory:
         """
         try:
             return ClockState.decode((self._path / "clock").read_bytes())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return ClockState()
 
     def write_clock(self, state: ClockState) -> None:

@@ -1,7 +1,5 @@
 """Lets a fault act between the execution of a request and its reply, whether that is immediate or deferred."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hashslot.node.protocol.deferred import Deferred

@@ -1,7 +1,5 @@
 """Describes the keys of a traced request, so that an exploration can compare the effects of its runs. No I/O."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Iterable, Iterator, Sequence, Sized
 from contextlib import suppress

@@ -3,8 +3,6 @@
 All nodes append their events to one file, one line of JSON each. That orders them, and outlives a killed node.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import Literal
 

@@ -4,8 +4,6 @@ A node only holds the request or its reply. The controlling program decides whic
 of the fixtures can be placed at an exact request. Performs I/O through `RehearseDirectory`.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Send pub/sub messages to the other nodes of a cluster, but not before the writes that they announce are safe. No I/O."""
 
-from __future__ import annotations
-
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.gossip.messages import ChannelMessage
 from hashslot.node.replication.state import Replication

@@ -1,7 +1,5 @@
 """The state that a primary keeps for each replica."""
 
-from __future__ import annotations
-
 from collections import deque
 from enum import Enum
 

@@ -6,8 +6,6 @@ A copy has the empty file `lost-writes` if the shard has gone on without writes 
 `discarded/` also has the sets of keys that nodes have saved (`migration/discard_files.py`).
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

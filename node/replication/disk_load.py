@@ -5,8 +5,6 @@ complete, the old data is dropped and the new data is loaded in time slices of a
 meanwhile. From then on, loading does not depend on the connection.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple
 

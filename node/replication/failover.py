@@ -4,8 +4,6 @@ Writes are paused until a replica reaches this node's exact offset. This node th
 FAILOVER`, which promotes it.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from hashslot.node.base.logs import NOTICE, log

@@ -4,8 +4,6 @@ Replicas that support the `$EOF:` format get the bytes as they are produced, so 
 length first, so their payload is spooled, and sent when the snapshot is complete.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hashslot.node.dataset.rdb_saver import BYTES_PER_SLICE, KEYS_PER_SLICE

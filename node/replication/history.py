@@ -6,8 +6,6 @@ RDB files, AOF bases and full syncs have the number in an aux field. A primary t
 with the tokens `GAP history offset next-history` after +FULLRESYNC.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """The calls from replication to the layers above it, which the node supplies."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """The states of a replica's link to its primary, and the events that each accepts. No I/O."""
 
-from __future__ import annotations
-
 from enum import Enum
 
 

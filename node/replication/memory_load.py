@@ -4,8 +4,6 @@ With `repl-diskless-load swapdb`, as in Redis, the old data can be served meanwh
 `disk_load.py` is the alternative that never holds two datasets.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from hashslot.node.binary.errors import RdbError

@@ -5,8 +5,6 @@ that asks during a snapshot gets the next one. Redis by default waits five secon
 expensive. An incremental snapshot is not, so `repl-diskless-sync-delay` defaults to 0 here.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from hashslot.cluster.failover.copies import find_gap

@@ -1,7 +1,5 @@
 """The targets of propagated writes, which a script can restrict with `redis.set_repl`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import pairwise
 from typing import Final

@@ -1,7 +1,5 @@
 """Pass each write on to the replicas, the AOF and the targets of slot migrations. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """The interface through which the AOF receives the replication stream."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from hashslot.node.protocol.registry import Args

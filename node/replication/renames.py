@@ -4,8 +4,6 @@ hashslot propagates a command under its original name, so that any server can ap
 the name that the client used, and expect the reader to have the same `rename-command` lines. Both are understood.
 """
 
-from __future__ import annotations
-
 from hashslot.node.protocol.registry import Args, CommandTable, Flag
 
 

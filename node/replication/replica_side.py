@@ -9,8 +9,6 @@ those writes to the previous database, and acknowledge them. This one stops befo
 it has completed a full sync, which it requests once that database is empty.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 

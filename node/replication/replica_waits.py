@@ -4,8 +4,6 @@ Each has its own condition and timeout. The conditions are tested after every ac
 The periodic tick covers what else they depend on, such as the cluster's view of a replica.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable
 
 from hashslot.node.state.node_io import NodeIO

@@ -1,7 +1,5 @@
 """Temporary storage for a full sync's payload. Performs I/O: a temporary file."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from tempfile import SpooledTemporaryFile
 

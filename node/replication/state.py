@@ -4,8 +4,6 @@ A primary produces the stream (`feed`), and a replica passes it on unchanged (`f
 and go to the backlog and the replicas in one batch per event-loop iteration (`flush`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING

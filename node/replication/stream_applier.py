@@ -4,8 +4,6 @@ Applied commands are forwarded to the backlog, sub-replicas and the AOF, which a
 forwarded only when it has ended, so that a partial resync never starts inside one.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING
 

@@ -5,8 +5,6 @@ its own replicas. The input is trusted as a replica trusts its primary: sizes ar
 send.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hashslot.node.native.choice import prefer_native

@@ -8,8 +8,6 @@ The steps are those of Redis's `syncWithMaster`: PING, AUTH, REPLCONF and PSYNC;
 `$EOF:<mark>` (https://redis.io/docs/management/replication/); then the command stream.
 """
 
-from __future__ import annotations
-
 import re
 from enum import Enum
 from itertools import pairwise

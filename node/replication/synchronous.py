@@ -5,8 +5,6 @@ acknowledges only what the file has. The primary passes those offsets to the clu
 reveal data up to the committed offset.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from functools import partial
 from typing import TYPE_CHECKING

@@ -123,7 +123,7 @@ class UncommittedWrites:
                 position = _parse_command(data, position, args)
                 self._add_command(args, start + position)
             self._indexed_until = start + len(data)
-        except (IndexError, ValueError, CommandError):
+        except (IndexError, ValueError, CommandError):  # fmt: skip
             self._skip_to(start + len(data))
 
     def _add_command(self, args: Args, end: int) -> None:

@@ -4,8 +4,6 @@ The primary does not know of these, so the replica must delete them itself, as R
 replica-read-only). All other keys expire when the primary says so.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hashslot.node.keyspace.database import Database

@@ -6,8 +6,6 @@ replaced. Replies to writes also wait while write confirmation (`cluster/failove
 `held_replies.py` queues those replies.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from enum import Enum
 from typing import TYPE_CHECKING, Protocol

@@ -9,8 +9,6 @@ removed data, such as that of LPOP, is kept for as long as it can still become t
 removal were committed later. Such a reply outlasts timeouts, a lost lease and a change of role.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from enum import Enum
 from typing import Protocol

@@ -4,8 +4,6 @@ A reply reveals the data at some offset of the replication stream. Each policy t
 the lowest limit applies. `held_replies.py` queues the replies beyond it.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 from hashslot.node.native.boundary import shared_constant

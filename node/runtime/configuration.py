@@ -4,8 +4,6 @@ A node opens its client ports right after this, so this module must import littl
 the command table.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import sys

@@ -5,8 +5,6 @@ A node starts more slowly, so the command that started it waits for it. That com
 and exit status, which Redis writes only to its log.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

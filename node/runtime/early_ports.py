@@ -4,8 +4,6 @@ Redis listens within milliseconds, and scripts that were written for it connect 
 their connections until the node serves, so that they get a late reply instead of "Connection refused".
 """
 
-from __future__ import annotations
-
 import os
 import signal
 from contextlib import suppress

@@ -7,8 +7,6 @@ As in `kept_settings.py`, a change lapses once the node is started with another 
 file is the only record, so `hashslot up` and `restart` delete it when the cluster's options have its changes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 

@@ -6,8 +6,6 @@ that to CONFIG REWRITE, but the nodes of `hashslot up` and of our containers hav
 A change is stored with the configured value that it has replaced. It lapses once the node is started with another one.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import msgspec

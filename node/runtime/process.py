@@ -4,8 +4,6 @@ Behaves like redis-server in its log lines, its exit status 1 on startup errors,
 nodes.conf lock.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import locale

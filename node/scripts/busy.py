@@ -10,8 +10,6 @@ synchronous shard the script's own messages and notifications (`replies/held_rep
 meanwhile, the script and its transaction still run to their end.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from enum import Enum

@@ -7,8 +7,6 @@ reply is written to a socket.
 On the native engine, only the commands that its dispatcher does not complete arrive here.
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 import operator

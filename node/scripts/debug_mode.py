@@ -1,7 +1,5 @@
 """SCRIPT DEBUG: runs a client's scripts under the debugger, in a forked process (YES) or blocking the node (SYNC)."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from contextlib import nullcontext

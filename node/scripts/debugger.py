@@ -5,8 +5,6 @@ until one resumes it. Anything that needs the Lua state, such as reading variabl
 `lua/debugger.lua`: the debugger returns a request to the hook, and continues when the hook passes back the result.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Callable, Generator

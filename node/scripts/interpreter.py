@@ -6,8 +6,6 @@ native engine (`native/lua/`). On the Python engine, or if lupa does not export 
 that `lua/libraries.lua` lists.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 from collections.abc import Mapping

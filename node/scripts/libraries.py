@@ -1,7 +1,5 @@
 """FUNCTION and FCALL: function libraries, which are saved and replicated as part of the dataset."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The limits of a script. `native/lua/` repeats those that it enforces."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from hashslot.node.native.boundary import shared_constant

@@ -3,8 +3,6 @@
 No rewrite changes a line number or the meaning of valid code, and the time is linear in the length of the source.
 """
 
-from __future__ import annotations
-
 import re
 
 _STRINGS_AND_COMMENTS = rb"""

@@ -4,8 +4,6 @@ On the native engine, most scripts are started by `native/lua/runner.c` instead.
 native engine" only if the script needs Python: for a command on the slow path, after an error, or when it is slow.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
 from typing import TYPE_CHECKING, Any, Protocol

@@ -1,7 +1,5 @@
 """The script cache behind EVAL, EVALSHA and SCRIPT."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Parses the shebang line of a script or library, such as `#!lua flags=no-writes`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from enum import IntFlag

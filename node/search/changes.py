@@ -1,7 +1,5 @@
 """The effect of each catalog command on the index definitions. Pure functions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from msgspec.structs import replace

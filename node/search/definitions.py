@@ -3,8 +3,6 @@
 A definition is kept as the arguments of FT.CREATE, so the stored form does not depend on the classes that interpret it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec import DecodeError, Struct, msgpack

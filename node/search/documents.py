@@ -1,7 +1,5 @@
 """Read the fields of a hash or a JSON document, as an index or a reply needs them. No I/O."""
 
-from __future__ import annotations
-
 import struct
 from array import array
 from collections.abc import Callable
@@ -222,7 +220,7 @@ def _pack_vector(numbers: Any, layout: VectorLayout) -> bytes:
     """Return a JSON array of `numbers` as the bytes of a vector. Raises: InvalidField if it does not fit the `layout`."""
     try:
         data = struct.pack(f"<{layout.dimensions}{_PACKING[layout.type]}", *numbers)
-    except (struct.error, TypeError, OverflowError):
+    except struct.error, TypeError, OverflowError:
         raise InvalidField(
             f"Invalid vector: expected an array of {layout.dimensions} numbers of type {layout.type}"
         ) from None

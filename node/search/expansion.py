@@ -1,7 +1,5 @@
 """Find the terms that a prefix, suffix, infix, wildcard pattern or fuzzy word stands for. No I/O."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """FT.EXPLAIN: describe the tree of a query as text. No I/O."""
 
-from __future__ import annotations
-
 from hashslot.node.search import syntax
 from hashslot.node.search.index import SearchIndex
 from hashslot.node.search.options import QueryOptions

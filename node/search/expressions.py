@@ -5,8 +5,6 @@ An expression is evaluated for many rows at a time, one column per property, whi
 By rising precedence, the operators are `||`, `&&`, `!`, the comparisons, `+ -`, `* / %`, `^` and the sign.
 """
 
-from __future__ import annotations
-
 import math
 import operator
 import re
@@ -186,7 +184,7 @@ def _compute_remainder(dividend: float, divisor: float) -> float:
     """Return the remainder of the operands' integer parts, with the dividend's sign, or NaN if there is none."""
     try:
         return math.fmod(math.trunc(dividend), math.trunc(divisor))
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         return math.nan
 
 

@@ -1,7 +1,5 @@
 """The functions that expressions can call. Times are Unix times in seconds, and dates are in UTC. No I/O."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable
@@ -144,7 +142,7 @@ def _to_datetime(value: Value) -> datetime | None:
     number = to_number(value)
     try:
         return None if number is None else _EPOCH + timedelta(seconds=int(number))
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         return None
 
 
@@ -187,7 +185,7 @@ def _parse_time(text: Value, template: Value) -> Value:
         return to_number(text)
     try:
         time = datetime.strptime(text.decode(), template.replace(b"%e", b"%d").decode())
-    except (ValueError, re.error):
+    except ValueError, re.error:
         return None
     return (time.replace(tzinfo=time.tzinfo or UTC) - _EPOCH).total_seconds()
 

@@ -4,8 +4,6 @@ The graph only proposes documents. Their distances are then computed as in a sca
 one or changes a distance.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 

@@ -3,8 +3,6 @@
 A document is removed at once, without a tombstone, so statistics are exact and evicting a key frees its index memory.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress

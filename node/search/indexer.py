@@ -8,8 +8,6 @@ FT.ALTER and FT.SYNUPDATE build a second index. The previous one follows all wri
 complete. Queries still wait for a brief scan, so that a small index shows its new definition at once.
 """
 
-from __future__ import annotations
-
 import math
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The classes of `tables.py` for the engine in use."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from hashslot.node.native.choice import prefer_native

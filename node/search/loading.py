@@ -1,7 +1,5 @@
 """Find the catalog of search indexes in RDB data. No I/O."""
 
-from __future__ import annotations
-
 from hashslot.cluster.catalog import Catalog
 from hashslot.node.persistence.catalog import CATALOG_AUX_FIELD
 from hashslot.node.persistence.records import AuxField, ModuleAux, RdbRecord

@@ -1,7 +1,5 @@
 """Read the arguments of search commands, and the options that FT.SEARCH, FT.AGGREGATE and FT.EXPLAIN share. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec import Struct

@@ -4,8 +4,6 @@ An operator finds its matches within a domain: a range of document numbers, or e
 order of the query, whatever the order of evaluation, so that every shard rounds alike.
 """
 
-from __future__ import annotations
-
 import math
 from abc import ABC, abstractmethod
 from bisect import bisect_right

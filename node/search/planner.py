@@ -1,7 +1,5 @@
 """Turn the tree of a query into operators on the tables of one index. No I/O."""
 
-from __future__ import annotations
-
 import math
 
 from hashslot.node.protocol.errors import CommandError

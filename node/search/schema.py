@@ -1,7 +1,5 @@
 """The meaning of the arguments of FT.CREATE: which keys an index covers, and how it reads their fields. No I/O."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from enum import Enum

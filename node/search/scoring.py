@@ -1,7 +1,5 @@
 """The scorers, and the statistics that they need. In a cluster those are the sums over all shards. Pure functions."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """A node's catalog, and its indexes once it has any. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import chain
 from typing import TYPE_CHECKING

@@ -4,8 +4,6 @@ Redis's definitions are translated to the arguments of FT.CREATE. Version 23 is 
 those of Redis 8. An index that cannot be translated is logged and left out, and the keys are loaded all the same.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hashslot.cluster.catalog import Catalog

@@ -5,8 +5,6 @@ Dialect 1 binds in this order: a run of plain words, a union, `@field:`, an inte
 `-`, `~` or phrase of its group, and its `~` up to the next `~`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from string import punctuation

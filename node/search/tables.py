@@ -4,8 +4,6 @@ These classes define the behaviour, and the Python engine uses them. `native/sea
 with sorted blocks and columns instead of dicts. `kernels.py` selects between them.
 """
 
-from __future__ import annotations
-
 import math
 import struct
 from array import array

@@ -5,8 +5,6 @@ including line breaks, are deleted. A term is a word, or an alternative that is 
 it: a stem or a synonym group. Those begin with a control character, so they differ from every word.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping
 from functools import lru_cache

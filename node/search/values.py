@@ -1,7 +1,5 @@
 """The values of expressions and aggregations: conversion, comparison and formatting. No I/O."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hashslot.node.protocol.errors import CommandError

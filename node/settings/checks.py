@@ -3,8 +3,6 @@
 Each returns the reason why a value is invalid, or None if it is valid.
 """
 
-from __future__ import annotations
-
 import string
 import sys
 from pathlib import PureWindowsPath

@@ -1,7 +1,5 @@
 """Declarations of the cluster and replication settings."""
 
-from __future__ import annotations
-
 from hashslot.node.settings import checks
 from hashslot.node.settings.compound_types import PrimaryAddress
 from hashslot.node.settings.setting_types import Bool, Choice, IgnoredInt, Int, MemorySize, SignedMemorySize, Text

@@ -3,8 +3,6 @@
 Each needs its own type because Redis gives it its own grammar, error messages and format in the configuration file.
 """
 
-from __future__ import annotations
-
 import math
 import os
 from collections.abc import Sequence

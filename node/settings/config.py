@@ -6,8 +6,6 @@ several atomically, and notifies listeners. `config_file.py` reads configuration
 Attribute access is typed and fast: `config.maxclients` is a plain int in the instance's `__dict__`.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import lru_cache

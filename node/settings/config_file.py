@@ -4,8 +4,6 @@ Programs that start redis-server depend on the format of its configuration error
 are reproduced exactly. Performs I/O: reads files.
 """
 
-from __future__ import annotations
-
 import glob
 import os
 import re

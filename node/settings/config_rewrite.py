@@ -4,8 +4,6 @@ Comments and line order are preserved, and each setting's line is replaced in pl
 line are appended below a marker comment. Performs I/O: writes files.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Declarations of the memory, encoding, persistence and TLS settings."""
 
-from __future__ import annotations
-
 from hashslot.node.settings import checks
 from hashslot.node.settings.compound_types import SaveSchedule
 from hashslot.node.settings.setting_types import Bool, Choice, Int, MemorySize, Text

@@ -10,8 +10,6 @@ When you implement a setting, move it to `SUPPORTED`. `docs/settings.md` and `--
 tables.
 """
 
-from __future__ import annotations
-
 from hashslot.node.settings.modules import TUNING_SETTINGS
 
 SUPPORTED = {

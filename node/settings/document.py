@@ -3,8 +3,6 @@
 `python -m deploy.manual` writes the page.
 """
 
-from __future__ import annotations
-
 import re
 import textwrap
 from pathlib import Path

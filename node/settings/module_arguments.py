@@ -3,8 +3,6 @@
 Before Redis 8, a module took its settings as arguments, under names such as MINPREFIX for `search-min-prefix`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from functools import cache
 from pathlib import PurePath

@@ -1,7 +1,5 @@
 """Declarations of the settings of Redis's modules that are built in: search, time series, and Bloom and cuckoo filters."""
 
-from __future__ import annotations
-
 from hashslot.node.settings.setting_types import AnySetting, Bool, Choice, Float, Int, Text
 from hashslot.node.text.numbers import LLONG_MAX
 

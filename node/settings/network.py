@@ -1,7 +1,5 @@
 """Declarations of the network, client, process, logging and command settings."""
 
-from __future__ import annotations
-
 from hashslot.node.base.version import REDIS_VERSION, VALKEY_FORK_RELEASE, Version, choose_version, is_valkey_since
 from hashslot.node.settings import checks
 from hashslot.node.settings.compound_types import (

@@ -1,7 +1,5 @@
 """Per-process state that is not a setting: the process's identity and the switches that DEBUG sets."""
 
-from __future__ import annotations
-
 from msgspec import Struct, field
 
 

@@ -6,8 +6,6 @@ same name, so `config.maxclients` is a typed, plain attribute access.
 Error messages match Redis 7 (`argument must be 'yes' or 'no'`), because clients and tests compare them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, overload
 

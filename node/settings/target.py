@@ -3,8 +3,6 @@
 Nodes and `hashslot plan` share that decision. `target_file.py` reads a target from its file.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Literal
 

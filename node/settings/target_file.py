@@ -3,8 +3,6 @@
 The built-in targets are the files in `targets/`. docs/targets.md describes the directives.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Set

@@ -4,8 +4,6 @@ This covers the settings in `descriptions.UNSUPPORTED` and the `loadmodule` dire
 replication where they would promise copies that nothing keeps.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 

@@ -4,8 +4,6 @@ TTLs, TIME, stream IDs and idle times follow this clock. Leases, failure detecti
 (`node/net/clock.py`), which cannot be adjusted. The timeouts of clients use `TimeoutClock`, which combines the two.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Protocol

@@ -4,8 +4,6 @@ A connection (or a test) owns a `Client` and supplies the callbacks that send an
 this object.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from enum import Enum, IntFlag

@@ -1,7 +1,5 @@
 """The state that the subsystems of a node share. No I/O."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from hashslot.cluster.machine import ClusterMachine

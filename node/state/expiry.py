@@ -1,7 +1,5 @@
 """Active expiry: delete the expired keys and hash fields that no request touches. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Sequence
 
 from hashslot.node.keyspace.database import Database

@@ -1,7 +1,5 @@
 """The special states of a whole node, such as loading or paused."""
 
-from __future__ import annotations
-
 from hashslot.node.native.boundary import shared_slots
 from hashslot.node.native.shared_fields import NodeFlagsFields
 from hashslot.node.state.client import SlowPathFlags

@@ -1,7 +1,5 @@
 """A node's interface to the network, timers, clocks and threads. `net/server.py` implements it, and tests fake it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from enum import Enum
 from typing import Any, Protocol

@@ -1,7 +1,5 @@
 """Why requests wait: CLIENT PAUSE, a shutdown, a failover, late writes, a slow disk and simulated partitions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from enum import IntEnum, auto
 

@@ -1,7 +1,5 @@
 """Apply the cluster's routing rules to a request, supplying what only the node knows: its keys and the client."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import lru_cache
 

@@ -5,8 +5,6 @@ turn per event-loop iteration, so that a client's wait does not grow with their 
 to the next, the jobs take steps in rotation.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 

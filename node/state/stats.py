@@ -1,7 +1,5 @@
 """The node's runtime counters, which INFO reports and CONFIG RESETSTAT clears."""
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass, field, fields
 

@@ -4,8 +4,6 @@ Both engines check the thresholds themselves, so a request that is not logged co
 log costs only as much as it returns, and each entry is truncated to a few kilobytes when it is created.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress

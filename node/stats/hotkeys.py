@@ -4,8 +4,6 @@ While it is active, it is one of the node's meters (`node/engine/metering.py`), 
 CLUSTER SLOT-STATS.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection
 

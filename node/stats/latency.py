@@ -3,8 +3,6 @@
 Each event type keeps its latest samples, at most one per second: the worst of that second.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """The statistics that need the cost of each request: CLUSTER SLOT-STATS and HOTKEYS. No I/O."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from hashslot.node.protocol.registry import Args, Command

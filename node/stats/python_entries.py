@@ -4,8 +4,6 @@ On the native engine, none of these counts grows with the number of requests tha
 docs/internals/node.md lists the exceptions.
 """
 
-from __future__ import annotations
-
 from array import array
 from enum import IntEnum
 

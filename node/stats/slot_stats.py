@@ -4,8 +4,6 @@ They are collected only with `cluster-slot-stats-enabled`, as one of the node's 
 counts are always available.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Sequence
 

@@ -13,8 +13,6 @@ Types, tokens, flags and nesting match Redis's `src/commands/*.json`. Group name
 has none.
 """
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 

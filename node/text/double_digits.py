@@ -7,8 +7,6 @@ works on 64-bit mantissas; the powers of ten that it needs are computed here, ex
 Method: "Printing Floating-Point Numbers Quickly and Accurately with Integers", PLDI 2010.
 """
 
-from __future__ import annotations
-
 import struct
 
 _FIRST_POWER = -348

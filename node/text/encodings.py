@@ -4,8 +4,6 @@ Text is not decoded here, because Redis accepts arbitrary bytes in keys, redis.c
 so that callers report it like any other file that cannot be read.
 """
 
-from __future__ import annotations
-
 import codecs
 import errno
 import re

@@ -7,8 +7,6 @@ retried. An atomic group expresses this, which is why a pattern like `a*a*a*b` d
 Compiling a regular expression takes far longer than a match, so a long pattern is matched directly (`_LongPattern`).
 """
 
-from __future__ import annotations
-
 import functools
 import re
 from collections.abc import Callable, Iterator

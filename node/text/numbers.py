@@ -8,8 +8,6 @@ INCRBYFLOAT and HINCRBYFLOAT use the 80-bit x86 long double, which has a 64-bit 
 exactly, as an integer mantissa and a power of two.
 """
 
-from __future__ import annotations
-
 import functools
 import math
 import re
@@ -141,7 +139,7 @@ def parse_double(text: bytes) -> float | None:
     if (match := _HEX_TEXT.match(text)) is not None and (match.group(2) or match.group(3)):
         try:
             value = float.fromhex(text.decode("ascii"))
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             return None
         return None if value == 0.0 and _has_nonzero_hex_digit(match) else value
     return None

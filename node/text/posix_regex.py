@@ -4,8 +4,6 @@ Both engines match in linear time for any pattern. RE2 has no back references. I
 where TRE has two (`\<` and `\>`); they are equivalent next to a word character, which is where they are used.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """Quoting and splitting of arguments in inline requests, configuration files and command lines."""
 
-from __future__ import annotations
-
 import codecs
 
 _ESCAPES = {ord("n"): 10, ord("r"): 13, ord("t"): 9, ord("b"): 8, ord("a"): 7}

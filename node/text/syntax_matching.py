@@ -3,8 +3,6 @@
 It validates nothing, and stops at the first argument that does not fit. As in Redis, options may come in any order.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Sequence
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Prepares text that a user or a client has chosen for a terminal, where control characters would act as commands."""
 
-from __future__ import annotations
-
 import os
 
 

@@ -5,8 +5,6 @@ is missing or is an object, the whole expression is false, wherever the selector
 https://redis.io/docs/latest/develop/data-types/vector-sets/.
 """
 
-from __future__ import annotations
-
 import math
 import operator
 import re

@@ -3,8 +3,6 @@
 To add a type, add an entry to `VALUE_TYPES`, and its RDB format to `persistence/encodings`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sized
 from enum import Enum, auto
 from typing import Any, Protocol

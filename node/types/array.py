@@ -4,8 +4,6 @@ Elements are stored in slices of 4096 indexes, each a dict keyed by index, so a 
 other. The slice numbers are kept sorted. An array also has a cursor: the index that ARINSERT and ARRING write next.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterable, Iterator, Sequence
 

@@ -9,8 +9,6 @@ results.
 The functions under "Kernels" also exist in C (`native/algorithms/geo_cells.c`), which gives the same results.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator
 from itertools import islice

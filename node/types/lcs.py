@@ -5,8 +5,6 @@ where it does not increase (Hyyro's bit vector). The table therefore takes N * M
 plain Python loop would block the node for minutes at the sizes that Redis accepts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

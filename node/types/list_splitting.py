@@ -1,7 +1,5 @@
 """Insertion into a full block of a list, which may split it and merge its neighbours as Redis's `quicklist.c` does."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from hashslot.node.types.list_blocks import LISTPACK_OVERHEAD, PLAIN, ListBlock, exceeds_node_limit

@@ -5,8 +5,6 @@ Packing returns None if the value needs more than the inline format can hold, su
 groups or a large encoding. A value loaded from a file is first converted to the encoding that the settings require.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from hashslot.node.native import core

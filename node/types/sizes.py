@@ -3,8 +3,6 @@
 Measuring is quick. Where it would not be, counting stops somewhere above `LARGE_ELEMENTS`.
 """
 
-from __future__ import annotations
-
 from hashslot.node.types.documents.json import Json, count_values_up_to
 from hashslot.node.types.hash import Hash
 from hashslot.node.types.probabilistic.bloom import Bloom

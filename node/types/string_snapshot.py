@@ -4,8 +4,6 @@ Code that overwrites part of a `bytearray` must call `before_overwrite` first. O
 only for snapshots that have not read them yet. Appending needs no call, because it does not change existing bytes.
 """
 
-from __future__ import annotations
-
 from weakref import ref
 
 LONG_STRING_BYTES = 1 << 19

@@ -4,8 +4,6 @@ The entries are sorted, in blocks that never change. A copy therefore shares the
 for a search that runs in slices.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 from itertools import chain

@@ -10,8 +10,6 @@ stored after them), or as bits (whether each component is positive). This module
 `node/native/algorithms/hnsw.h` does the same in C.
 """
 
-from __future__ import annotations
-
 import math
 from array import array
 from collections.abc import Callable, Collection, Iterable

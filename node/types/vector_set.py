@@ -3,8 +3,6 @@
 A small set is searched exhaustively, which is faster than the HNSW search (`vector_graph.py`) and exact.
 """
 
-from __future__ import annotations
-
 import itertools
 import marshal
 import math

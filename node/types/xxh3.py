@@ -3,8 +3,6 @@
 The `xxhash` package is imported on first use, because most nodes never need it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cache
 

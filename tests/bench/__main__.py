@@ -16,8 +16,6 @@ Subcommands:
 Only ratios within one run are meaningful, because processes are not pinned and the machine's speed varies.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

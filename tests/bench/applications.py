@@ -1,7 +1,5 @@
 """The parts of `python -m tests.bench apps`, and the captions, tables and chart that go with their results."""
 
-from __future__ import annotations
-
 import re
 
 from hashslot.formats.charts import draw_bar_chart

@@ -6,8 +6,6 @@ The keys are strings of 32 bytes on a standalone server, because `--pipe` cannot
 those of the client process alone. With --list-mib, the data also has one list of that size.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import subprocess

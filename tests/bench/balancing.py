@@ -11,8 +11,6 @@ moves under the steady load. Each slot holds one key. With more data, or with no
 can continue past the first minute.
 """
 
-from __future__ import annotations
-
 import argparse
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """The CPU time of loading data with `redis-cli --pipe`, and of DUMP, RESTORE and COPY of large values."""
 
-from __future__ import annotations
-
 import shlex
 import subprocess
 

@@ -1,7 +1,5 @@
 """The startup time of a six-node `hashslot up`, and the memory of all its processes."""
 
-from __future__ import annotations
-
 import statistics
 import time
 from collections.abc import Callable

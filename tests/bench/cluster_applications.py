@@ -1,7 +1,5 @@
 """Workloads for a whole cluster that resemble the traffic of applications and their operators."""
 
-from __future__ import annotations
-
 import time
 
 from tests.bench.comparison import require

@@ -1,7 +1,5 @@
 """What the clients of six nodes see: the latency of paced requests, and the throughput of `redis-benchmark --cluster`."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import math

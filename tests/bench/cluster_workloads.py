@@ -1,7 +1,5 @@
 """Basic workloads for a whole cluster, from none at all to reshards and failovers."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 import time

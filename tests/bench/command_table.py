@@ -1,7 +1,5 @@
 """The server's CPU time for each row of the command table, at each size, in pipelines of 16."""
 
-from __future__ import annotations
-
 import contextlib
 import statistics
 import time

@@ -1,7 +1,5 @@
 """Measurements of several servers that take turns, and hashslot's ratio to the best of the others."""
 
-from __future__ import annotations
-
 import statistics
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The server's CPU time for a new client: it connects, sends its handshake and one GET without pipelining, and closes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial

@@ -1,7 +1,5 @@
 """The server's CPU time for one step, while a small and then a large crowd of clients takes almost no part in it."""
 
-from __future__ import annotations
-
 import contextlib
 import resource
 from dataclasses import dataclass

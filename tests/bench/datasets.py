@@ -1,7 +1,5 @@
 """Generate requests that fill a server with collections of a given size as fast as possible."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from tests.bench.servers import BenchServer

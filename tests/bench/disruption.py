@@ -7,8 +7,6 @@ takes 8 ms (`fsync_delay.c`, which needs Linux and a C compiler). hashslot runs 
 the asynchronous one. Every node is a new process, so a restart includes the start of Python and the loading of the AOF.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import logging

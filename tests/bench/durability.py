@@ -7,8 +7,6 @@ The exit status is 1 if a cluster does not recover, or if hashslot loses a write
 are kept.
 """
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import sys

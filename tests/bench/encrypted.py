@@ -1,7 +1,5 @@
 """The overhead of TLS: the same requests over plain and encrypted connections to the same servers."""
 
-from __future__ import annotations
-
 import statistics
 import tempfile
 from collections.abc import Callable, Sequence

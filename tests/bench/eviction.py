@@ -5,8 +5,6 @@ one-off keys as the cache holds. Every server gets the same requests, and its li
 first server.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass

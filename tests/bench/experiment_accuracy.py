@@ -9,8 +9,6 @@ outages: an outage must agree within 15 % with that of a redis-py client in anot
 The exit status is 1 if a row misses its target.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 import subprocess
 import sys

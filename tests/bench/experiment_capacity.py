@@ -3,8 +3,6 @@
 python -m tests.bench.experiment_capacity [hashslot] [redis8] [valkey]
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from typing import Any

@@ -5,8 +5,6 @@
 The fastest round is reported, because other load on the machine only makes rounds slower.
 """
 
-from __future__ import annotations
-
 import re
 import resource
 import subprocess

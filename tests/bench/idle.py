@@ -1,7 +1,5 @@
 """The CPU time of clusters that have little to do, and of a server with many idle connections."""
 
-from __future__ import annotations
-
 import contextlib
 import resource
 import time

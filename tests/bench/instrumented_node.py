@@ -4,8 +4,6 @@ It records the CPU time of the loop's thread per iteration, which is how long cl
 machine. To make that possible, the loop never sleeps.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from mmap import mmap

@@ -1,7 +1,5 @@
 """The server's CPU time per job or call of real libraries with their default settings. `apps/` has their programs."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """Run redis-benchmark against one server at a time, measuring throughput and CPU per request and checking for errors."""
 
-from __future__ import annotations
-
 import csv
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Memory use: how much a server grows per key, small collection or element."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ passes, with exit status 0, if no write is refused, no node logs an internal err
 FLUSHALL at the end leaves nothing behind. The growth may be 1.5 times `maxmemory`: it includes Lua and spare buffers.
 """
 
-from __future__ import annotations
-
 import random
 import statistics
 import sys

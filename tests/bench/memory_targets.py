@@ -1,7 +1,5 @@
 """`python -m tests.bench maxmemory`: measure the keys held under a limit, the growth of the process, and JSON."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator
 

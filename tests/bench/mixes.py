@@ -1,7 +1,5 @@
 """The server's CPU time per step of each application mix, with and without pipelining. All replies are checked."""
 
-from __future__ import annotations
-
 import contextlib
 import statistics
 from collections import Counter

@@ -7,8 +7,6 @@ three elements. Throughout, a client makes 5,000 writes per second to random key
 hash of that size. The target is `hashslot up --dir` with its defaults. The peak memory is that of the command.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import multiprocessing

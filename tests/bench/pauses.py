@@ -1,7 +1,5 @@
 """The parts of `python -m tests.bench pauses`. The module of each part describes its method."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
 

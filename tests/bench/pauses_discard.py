@@ -4,8 +4,6 @@ One client sends a PING every two milliseconds, from before the claim until the 
 The keys are then restored with the admin tool.
 """
 
-from __future__ import annotations
-
 import json
 import tempfile
 import time

@@ -3,8 +3,6 @@
 Iterations are measured in CPU time, which other processes do not affect (`tests/bench/instrumented_node.py`).
 """
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import subprocess

@@ -5,8 +5,6 @@ round trip, less the time that the client itself waited for a CPU, during which 
 kernel updates that CPU time at each timer tick, so a figure may be a few milliseconds off. The target is 10 ms.
 """
 
-from __future__ import annotations
-
 import os
 import tempfile
 import time

@@ -4,8 +4,6 @@ One client per node sends a PING every two milliseconds, from the start of the m
 to include the freeing. The result is each node's slowest PING. The exit status is 1 if any is above 25 ms.
 """
 
-from __future__ import annotations
-
 import tempfile
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """What each part of `python -m tests.bench pauses` receives and yields."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ Such requests free a collection, store a result, or sample a collection for the 
 PINGs continuously. The result is the slowest PING, up to the end of any background work that the request started.
 """
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import statistics

@@ -1,7 +1,5 @@
 """RDB and AOF costs: CPU time per key to save and load, latency for other clients, and memory overhead."""
 
-from __future__ import annotations
-
 import os
 import statistics
 import tempfile

@@ -1,7 +1,5 @@
 """Measure the pauses of a server as another client sees them."""
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import threading

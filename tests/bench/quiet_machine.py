@@ -1,7 +1,5 @@
 """Check that no other work competes with a measurement."""
 
-from __future__ import annotations
-
 import os
 
 import psutil

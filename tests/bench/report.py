@@ -4,8 +4,6 @@ All tables come from one version on one platform, which the report's caption nam
 old tables first, and a run of single sections is refused if the caption would be different.
 """
 
-from __future__ import annotations
-
 import os
 import platform
 import sys

@@ -1,7 +1,5 @@
 """The measurements of the benchmark report, with their rounds and lengths."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial

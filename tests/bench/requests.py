@@ -1,7 +1,5 @@
 """The benchmarked requests, the data that they need, and their performance targets."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass

@@ -10,8 +10,6 @@ Both servers must report the same totals. Redis Stack deletes text in a forked c
 Slop, GEO, fuzzy words, TFIDF and most aggregation steps examine each match in Python, and are not measured.
 """
 
-from __future__ import annotations
-
 import contextlib
 import statistics
 import time

@@ -1,7 +1,5 @@
 """Compare generated queries with Redis Stack 7.4, or record its replies for CI."""
 
-from __future__ import annotations
-
 import argparse
 import random
 import sys

@@ -1,7 +1,5 @@
 """The servers to compare, and their measurement: standalone, or in cluster mode with all slots and perhaps a replica."""
 
-from __future__ import annotations
-
 import compileall
 import contextlib
 import os

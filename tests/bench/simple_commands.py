@@ -1,7 +1,5 @@
 """`python -m tests.bench` without a subcommand: its measurements, as tables and as JSON."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field

@@ -10,8 +10,6 @@ With --loss 1% (Linux, root), both lose packets. The program then restarts in it
 this cluster is affected.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -6,8 +6,6 @@ python -m tests.bench.synchronous --appendonly yes      with the AOF on all node
 Fifty clients write to one primary of a cluster of three, each with one replica. The exit status is 1 if a target is missed.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import itertools

@@ -1,7 +1,5 @@
 """Six nodes in synchronous mode, beside real servers whose clients send WAIT 1 or WAITAOF 1 1 after their writes."""
 
-from __future__ import annotations
-
 import contextlib
 import tempfile
 from collections.abc import Iterator, Sequence

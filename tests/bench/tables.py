@@ -1,7 +1,5 @@
 """Result tables that render to a terminal or to Markdown."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 

@@ -4,8 +4,6 @@ Samples are a second apart, with up to 9 ms of jitter. Writes are pipelined by 1
 The servers' replies must agree. The pauses are measured on random doubles, which do not compress.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import time

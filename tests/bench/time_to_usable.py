@@ -10,8 +10,6 @@ It also reports the waits for one node and for `up --detach` relative to `python
 first requests take that make a node import code.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import socket

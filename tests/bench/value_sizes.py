@@ -1,7 +1,5 @@
 """The CPU time and throughput of GET and SET with values of realistic sizes."""
 
-from __future__ import annotations
-
 from tests.bench import load
 from tests.bench.comparison import THROUGHPUT, BenchPlan, Comparison, require
 from tests.bench.requests import KEYS, NUMBER, BenchRequest

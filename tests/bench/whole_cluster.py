@@ -1,7 +1,5 @@
 """The CPU time of all nodes of a cluster together: which workloads run on which cluster, and their targets."""
 
-from __future__ import annotations
-
 import statistics
 import time
 from collections.abc import Callable, Mapping, Sequence

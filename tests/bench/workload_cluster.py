@@ -1,7 +1,5 @@
 """Clusters in which each primary has one replica, with what a workload needs to send them requests."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import time

@@ -1,7 +1,5 @@
 """Clients that each keep one pipeline of SETs in flight, optionally with a wait, which redis-benchmark cannot send."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import math

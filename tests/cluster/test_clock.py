@@ -1,7 +1,5 @@
 """Changing the wall clock does not affect timeouts. Only the times that are sent or displayed are converted."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.cluster.startup.nodes_conf import format_nodes_conf

@@ -1,7 +1,5 @@
 """Epochs that a node takes without an election."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

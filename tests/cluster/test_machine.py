@@ -1,7 +1,5 @@
 """The cluster state machine: startup, administrative operations with Redis's exact errors, and the slot map."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 

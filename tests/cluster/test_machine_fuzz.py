@@ -1,7 +1,5 @@
 """Fuzz the state machine with random messages and operations: it must not crash, and its tables must stay consistent."""
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """How the cluster state machine reacts to messages from peers, and to their silence."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """`cluster-internal-networks`: which clients are given the nodes' bus addresses."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.cluster.networks import parse_networks

@@ -1,7 +1,5 @@
 """Request routing: MOVED, ASK, TRYAGAIN and CLUSTERDOWN, with Redis's exact messages."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

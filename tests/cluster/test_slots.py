@@ -1,7 +1,5 @@
 """Key hash slots against the specification and Redis, and conversions between slot arguments, ranges and bitmaps."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import pairwise
 

@@ -1,7 +1,5 @@
 """Message verification: a forged message on an inbound link changes nothing, and the member's own message is applied."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

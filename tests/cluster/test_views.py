@@ -4,8 +4,6 @@ That cluster has `a` (a.example) with slots 0-10, 20-30 and 40, its replica `c` 
 slots 11-12.
 """
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

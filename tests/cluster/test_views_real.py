@@ -1,7 +1,5 @@
 """CLUSTER replies from hashslot and from Redis or Valkey are equal for the same nodes.conf, apart from runtime fields."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path

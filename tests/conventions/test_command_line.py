@@ -1,7 +1,5 @@
 """All commands spell addresses, durations, settings and cluster sizes alike, and the help lists each command once."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

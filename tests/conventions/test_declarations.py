@@ -1,11 +1,10 @@
 """Every command declaration has complete, consistent metadata and a real handler."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import re
 import textwrap
+from annotationlib import Format
 from collections.abc import Iterator
 
 import pytest
@@ -98,7 +97,7 @@ def test_handler_is_not_a_stub(command: Command) -> None:
 @pytest.mark.parametrize("command", ALL, ids=[command.name for command in ALL])
 def test_the_handler_takes_the_context_and_the_request(command: Command) -> None:
     """The handler type does not specify which of the two `Context` classes a handler takes, so check the annotations."""
-    context, args = inspect.signature(get_python_handler(command)).parameters.values()
+    context, args = inspect.signature(get_python_handler(command), annotation_format=Format.STRING).parameters.values()
     assert (context.annotation, args.annotation) in (("Context", "Args"), ("object", "Args"))
 
 

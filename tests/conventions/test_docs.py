@@ -1,7 +1,5 @@
 """In the documentation, code blocks parse, commands are tested and links resolve."""
 
-from __future__ import annotations
-
 import ast
 import re
 import shlex

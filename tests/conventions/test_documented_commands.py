@@ -1,7 +1,5 @@
 """Every `hashslot` command in the documentation exists, with its options and settings."""
 
-from __future__ import annotations
-
 import re
 import shlex
 

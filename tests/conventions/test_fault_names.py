@@ -3,10 +3,9 @@
 The spellings that the manual uses also mean the same in `hashslot.Cluster` and `simulate.Cluster`.
 """
 
-from __future__ import annotations
-
 import inspect
 import re
+from annotationlib import Format
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -48,14 +47,17 @@ def test_fixtures_and_simulator_have_a_method_for_each_name() -> None:
 @pytest.mark.parametrize("name", sorted(SHARED - {"move-slot", "heal"}))
 def test_fault_takes_its_nodes_first_and_as_which_in_both_classes(name: str) -> None:
     for kind in Cluster, SimulatedCluster:
-        _, first, *_ = inspect.signature(getattr(kind, name)).parameters.values()
+        _, first, *_ = inspect.signature(getattr(kind, name), annotation_format=Format.STRING).parameters.values()
         assert (first.name, first.kind) == ("which", first.POSITIONAL_OR_KEYWORD), kind
 
 
 def test_only_the_documented_parameter_has_different_defaults() -> None:
     different = []
     for name in sorted(SHARED - {"move-slot"}):
-        real, simulated = (inspect.signature(getattr(kind, name)).parameters for kind in (Cluster, SimulatedCluster))
+        real, simulated = (
+            inspect.signature(getattr(kind, name), annotation_format=Format.STRING).parameters
+            for kind in (Cluster, SimulatedCluster)
+        )
         for parameter in real.keys() & simulated.keys() - {"which"}:
             if real[parameter].default != simulated[parameter].default:
                 different.append((name, parameter))

@@ -3,8 +3,6 @@
 ARCHITECTURE.md states the layers. A handler's `ctx.node` may be annotated as `Node`, and `EXCEPTIONS` lists the rest.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 

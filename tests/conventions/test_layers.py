@@ -1,7 +1,5 @@
 """Imports point from node to cluster to gossip, and pure modules use no clock, randomness, socket or file."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The native engine includes Python.h before any system header, and uses Python's public C API where one exists."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Each piece of a node's state has one owner, and few classes see the whole node."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

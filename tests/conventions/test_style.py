@@ -1,7 +1,5 @@
 """Limits on file and function length, and checks for missing docstrings, stubs and clashing class names."""
 
-from __future__ import annotations
-
 import ast
 import io
 import re

@@ -1,7 +1,5 @@
 """The tools in `hashslot/` are ranked: each imports only from lower ranks, even in a function or for type checking."""
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Iterator
 

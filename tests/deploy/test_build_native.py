@@ -4,8 +4,6 @@ Runs the build hook as pip does, but in the tests' environment, restricted to im
 compiler.
 """
 
-from __future__ import annotations
-
 import os
 import pty
 import re

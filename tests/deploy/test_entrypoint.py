@@ -1,7 +1,5 @@
 """The container entry point, tested without Docker: topology, addresses and networks. A real Valkey validates the file."""
 
-from __future__ import annotations
-
 import os
 import random
 import re

@@ -1,7 +1,5 @@
 """With the real redis_exporter and Prometheus, every dashboard query returns data, and every alert fires for its fault."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

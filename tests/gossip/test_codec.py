@@ -4,8 +4,6 @@ The files in `frames/` were captured from redis-server 7.0.15 and valkey-server 
 127.0.0.1. Each name gives the server and the message. Malformed input is tested in `test_codec_malformed.py`.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Malformed bus input: for any bytes, the codec returns a message or raises CodecError."""
 
-from __future__ import annotations
-
 import struct
 from pathlib import Path
 

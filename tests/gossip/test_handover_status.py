@@ -1,7 +1,5 @@
 """The encoding of the ping extension that carries handover numbers."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

@@ -1,7 +1,5 @@
 """The encoding of the ping extension that carries a node's state in synchronous replication."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import pytest

@@ -3,8 +3,6 @@
 Set HASHSLOT_WRITE_TRANSCRIPTS=1 to regenerate them. Each scenario's docstring is the first line of its file.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from pathlib import Path

@@ -4,8 +4,6 @@
 current/config. Its gossip lists members by name, with `?` for PFAIL and `!` for FAIL.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hashslot.cluster import events

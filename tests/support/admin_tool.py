@@ -1,7 +1,5 @@
 """Run `hashslot cluster` in the test process."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from click.testing import CliRunner, Result

@@ -1,7 +1,5 @@
 """Create valid and deliberately invalid certificates for tests."""
 
-from __future__ import annotations
-
 import ssl
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A simulated cluster that checks safety invariants before each message is sent and after each step of any node."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 from hashslot.cluster.slotmap import bits_to_slots

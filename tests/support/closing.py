@@ -1,7 +1,5 @@
 """A base class for test resources that are closed by a `with` statement."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from typing import Self
 

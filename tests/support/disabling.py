@@ -1,7 +1,5 @@
 """Patches that disable a rule, to show that a test notices its absence."""
 
-from __future__ import annotations
-
 import inspect
 from unittest.mock import patch
 

@@ -1,7 +1,5 @@
 """The invariants of the list type."""
 
-from __future__ import annotations
-
 from hashslot.node.types.list import List
 from hashslot.node.types.list_blocks import LISTPACK_OVERHEAD, compute_entry_size
 

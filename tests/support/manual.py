@@ -5,8 +5,6 @@ Every shell block of a user page runs in CI. `tests/system/manual` runs it, unle
 A block under a marker such as `<!-- file: shop.py -->` is a file that the reader saves, and that later commands can use.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from textwrap import dedent

@@ -5,6 +5,7 @@ import importlib
 import inspect
 import re
 import textwrap
+from annotationlib import Format
 
 from tests.support.tools import ROOT
 
@@ -53,7 +54,7 @@ def _list_members(cls):
         for node in ast.walk(tree)
         if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store) and ast.unparse(node.value) == "self"
     }
-    return {*vars(cls), *inspect.get_annotations(cls), *assigned}
+    return {*vars(cls), *inspect.get_annotations(cls, format=Format.STRING), *assigned}
 
 
 def list_documented_members(name):

@@ -1,7 +1,5 @@
 """RDB files that an in-process node or a real server has written."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A primary and a replica in process, without a connection between them."""
 
-from __future__ import annotations
-
 from hashslot.node.protocol.errors import CommandError
 from tests.support.harness import Harness
 from tests.support.oracle.oracle import PropagationRecorder

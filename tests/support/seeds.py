@@ -1,7 +1,5 @@
 """Seeds for generated test cases: random on each run and printed, unless an environment variable sets one."""
 
-from __future__ import annotations
-
 import os
 import random
 

@@ -1,7 +1,5 @@
 """The source files of the package, read and parsed once."""
 
-from __future__ import annotations
-
 import ast
 import os
 import re

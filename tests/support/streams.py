@@ -1,7 +1,5 @@
 """Helpers for the in-process stream tests, which work on the stream at the key `s`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import hiredis

@@ -4,8 +4,6 @@ A test is in the first tier, unless it has the mark `real`, is too long, or belo
 its group runs it. An entry is a directory, a file, a test function or one case of it, relative to `tests/`.
 """
 
-from __future__ import annotations
-
 import tomllib
 from collections.abc import Iterable
 

@@ -9,8 +9,6 @@ The servers in `OPTIONAL` are compared with `redis-version` or `valkey-version` 
 The tests of migration and of backups need Redis 6.2.
 """
 
-from __future__ import annotations
-
 import importlib
 import os
 import shutil

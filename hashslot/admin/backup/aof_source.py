@@ -1,7 +1,5 @@
 """Open the files that a user has named as the source of a restore, and replay those that are AOFs. Performs I/O: files."""
 
-from __future__ import annotations
-
 import hashlib
 import math
 import re

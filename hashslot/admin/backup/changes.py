@@ -4,8 +4,6 @@ Only the names are taken from a stream. The key's present value is then copied, 
 wherever its keys now lie, and can be repeated.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from pathlib import Path

@@ -3,8 +3,6 @@
 Expensive imports are inside the commands, because `hashslot --help` imports this module.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import time

@@ -5,8 +5,6 @@ grow with their number. The first pass takes the encoded bytes, which is fast. S
 so a second pass decodes the values in the buckets that remain, and a third names the keys that still differ.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections import Counter
 from collections.abc import Iterable, Iterator

@@ -4,8 +4,6 @@ A source that has restarted, or has synced from one that has, may have lost data
 So a copy goes on only with the same rules, and while the replication stream of each of its source's primaries goes on.
 """
 
-from __future__ import annotations
-
 import msgspec
 from msgspec import Struct
 

@@ -3,8 +3,6 @@
 A backup is complete if and only if it has a manifest, which is written last.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress

@@ -1,7 +1,5 @@
 """Restore what RDB files hold besides keys: function libraries, search indexes and their dictionaries. Performs I/O."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections import defaultdict

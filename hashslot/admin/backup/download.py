@@ -3,8 +3,6 @@
 The tool never acknowledges an offset above 0, so no write waits for it or counts it as a copy.
 """
 
-from __future__ import annotations
-
 import hashlib
 import threading
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 The replies that wait for a client count against `maxmemory`, so a pipeline of DUMPs can make a server evict keys.
 """
 
-from __future__ import annotations
-
 import struct
 import threading
 from collections.abc import Iterator, Sequence

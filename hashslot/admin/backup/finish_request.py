@@ -1,7 +1,5 @@
 """The user's request to finish `restore --follow`. Performs I/O: standard input and a signal."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

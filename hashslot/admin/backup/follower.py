@@ -1,7 +1,5 @@
 """Copy the keys that change on the source to the target. Performs I/O."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections import defaultdict

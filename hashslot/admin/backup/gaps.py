@@ -1,7 +1,5 @@
 """Find what restored data would lack, or where it would mislead, although each key arrives. Performs I/O: reads files."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections import Counter

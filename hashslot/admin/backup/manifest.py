@@ -1,7 +1,5 @@
 """The manifest of a backup, which names its files and makes it complete. No I/O."""
 
-from __future__ import annotations
-
 import json
 import re
 

@@ -5,8 +5,6 @@ The counts are saved in the copy's marker, so that a repeated command also notic
 The copy's routine writes are all RESTORE, so the marker lacks only that count while the command runs.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections import Counter

@@ -4,8 +4,6 @@ At any second, the data of a shard is that of the one stretch that covers it (`s
 that second. Replicas do not count, because their timestamps say when a write arrived there, and not when it was made.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Iterable, Sequence

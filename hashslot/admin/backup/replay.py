@@ -4,8 +4,6 @@ A private node loads a copy of the AOF, so the original is only read. It has no 
 of its own, which ends by itself and returns its memory.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

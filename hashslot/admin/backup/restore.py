@@ -5,8 +5,6 @@ the counts have been compared and the copies confirmed, the target has `MARKER_K
 after any interruption, although the target is no longer empty, and lets `hashslot cluster check` report it.
 """
 
-from __future__ import annotations
-
 import os
 from collections import Counter
 from typing import Literal

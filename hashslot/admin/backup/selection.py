@@ -1,7 +1,5 @@
 """Choose and rename the keys of a restore. No I/O."""
 
-from __future__ import annotations
-
 import os
 from array import array
 from collections import Counter

@@ -8,8 +8,6 @@ That destroys nothing as long as the target holds only this copy (`other_writers
 (`copy_origin.py`). Both are checked before each step that replaces or deletes keys.
 """
 
-from __future__ import annotations
-
 import math
 import re
 import tempfile

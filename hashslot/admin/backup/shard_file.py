@@ -1,7 +1,5 @@
 """Read one RDB file of a backup or a restore, in memory that does not grow with the file. Performs I/O: reads files."""
 
-from __future__ import annotations
-
 import hashlib
 from collections import Counter
 from collections.abc import Iterator, Sequence

@@ -5,8 +5,6 @@ therefore fails unless every slot stays with the same primary, in the same confi
 until after the last.
 """
 
-from __future__ import annotations
-
 import tempfile
 import time
 from collections.abc import Callable, Mapping

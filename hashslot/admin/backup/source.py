@@ -1,7 +1,5 @@
 """The input of a restore: a backup, or other RDB files. Performs I/O: reads files."""
 
-from __future__ import annotations
-
 import hashlib
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence

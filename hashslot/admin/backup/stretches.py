@@ -4,8 +4,6 @@ A record covers the time up to its own end. It also covers the time without a pr
 began with data that the same file has. Otherwise the file may be an old copy, or a primary between the two may be missing.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise

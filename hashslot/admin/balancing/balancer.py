@@ -3,8 +3,6 @@
 `WatchPolicy` decides. This module takes the samples, performs the moves and reports both as events.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

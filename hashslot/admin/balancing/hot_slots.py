@@ -1,7 +1,5 @@
 """Explain a slot that is too hot for any move to help: find the key behind it, and suggest cures. Performs I/O."""
 
-from __future__ import annotations
-
 import time
 from contextlib import suppress
 from itertools import chain

@@ -10,8 +10,6 @@ No server reports everything, so two of the metrics are estimates:
 | keys | `key-count`, or CLUSTER COUNTKEYSINSLOT where there is no CLUSTER SLOT-STATS |
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """`hashslot cluster rebalance --by`: balance by load once, or continuously with `--watch`. Performs I/O."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 

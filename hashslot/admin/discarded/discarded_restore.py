@@ -3,8 +3,6 @@
 The file is read twice, because its checksum comes last and no key of a damaged file may be restored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from hashslot.admin.byte_progress import Advance, show_progress

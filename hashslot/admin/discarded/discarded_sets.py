@@ -1,7 +1,5 @@
 """List, read and delete the discarded sets of a running cluster, through the nodes' DISCARDED command. Performs I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any
 

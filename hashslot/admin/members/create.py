@@ -3,8 +3,6 @@
 It is safe to interrupt and to run again with the same nodes: completed steps are skipped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 

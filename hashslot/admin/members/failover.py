@@ -1,7 +1,5 @@
 """`hashslot cluster failover`: promote a replica of a live primary without losing or refusing writes. Performs I/O."""
 
-from __future__ import annotations
-
 import time
 
 from hashslot.admin import display

@@ -1,7 +1,5 @@
 """Change a cluster's membership: add an empty node, remove a live node, or forget a dead one. Performs I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """`hashslot cluster add-node`, `del-node` and `forget`: print the plan, confirm it and run it. Performs I/O."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hashslot.admin import display

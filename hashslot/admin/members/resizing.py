@@ -4,8 +4,6 @@
 processes is up to the caller. Each step skips what has been done already, so repeating it completes an interrupted change.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """`hashslot cluster add-shard` and `del-shard`: print the plan, confirm it and run it. Performs I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hashslot.admin import display

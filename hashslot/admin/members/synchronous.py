@@ -3,8 +3,6 @@
 INFO shows the mode and the AOF. The other settings are compared only if the user may run CONFIG GET.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from hashslot.admin.remote.connection import AdminError, ErrorReply

@@ -8,8 +8,6 @@ A slot whose keys are split between two nodes cannot be rolled back while client
 its `maxmemory`, the batches go one at a time, and each is opened only if its keys fit.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import deque

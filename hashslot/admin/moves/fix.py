@@ -1,7 +1,5 @@
 """`hashslot cluster fix`: plan repairs, confirm them, run them and check the result. Performs I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NoReturn
 

@@ -1,7 +1,5 @@
 """Move the keys of slots between nodes with MIGRATE. Classic moves and repairs both use this. Performs I/O."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace

@@ -5,8 +5,6 @@ the slot open. A server's version does not tell which types and modules it has, 
 offered with RESTORE and an expiry time in the past: the target decodes it, and stores nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 

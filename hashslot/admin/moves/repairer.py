@@ -4,8 +4,6 @@ After every step, a slot is still marked open on all nodes that hold stray keys 
 planned again from its current state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from hashslot.admin.interrupt import Interrupted, InterruptHandler

@@ -1,7 +1,5 @@
 """Steps shared by the commands that move slots: parse options, check health, confirm the plan and run it. Performs I/O."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 

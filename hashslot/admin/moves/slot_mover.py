@@ -4,8 +4,6 @@ A move can be cut short at any point by Ctrl-C or a node's death. A classic move
 which `fix` completes. An atomic move leaves nothing behind, because the nodes roll it back themselves.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress

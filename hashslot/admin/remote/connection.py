@@ -3,8 +3,6 @@
 Replies are returned as raw RESP2 values.
 """
 
-from __future__ import annotations
-
 import re
 import socket
 import time

@@ -4,8 +4,6 @@ Valkey 9 can have several databases in cluster mode. DBSIZE, COUNTKEYSINSLOT, GE
 one, whereas a node that loses a slot deletes its keys in all of them.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import count

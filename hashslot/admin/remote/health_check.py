@@ -1,7 +1,5 @@
 """Collect from a running cluster everything that its verdict depends on. Performs I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from hashslot.admin.remote.connection import AdminError

@@ -1,7 +1,5 @@
 """Measure the memory of nodes and of slots, and check that planned moves fit. Performs I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -5,8 +5,6 @@ to reach. The node's own address is then in its other `cluster-announce-*` setti
 this tool's connection has arrived. Valkey and all versions of hashslot reveal both.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from hashslot.admin.remote.connection import AdminConnection

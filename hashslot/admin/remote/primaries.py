@@ -1,7 +1,5 @@
 """The primaries of a cluster, or one standalone server, behind one interface for backups and restores. Performs I/O."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager

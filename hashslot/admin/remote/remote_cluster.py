@@ -9,8 +9,6 @@ A node that hangs would cost the whole timeout at every query. So one that is fl
 the last time, gets only a brief probe, and one for which both hold is not queried until the flag is cleared.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence

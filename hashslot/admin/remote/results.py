@@ -1,7 +1,5 @@
 """Check the result of a change before a command reports its success. Performs I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 

@@ -3,8 +3,6 @@
 A server acknowledges RESTORE before its asynchronous replicas have the key, and usually before its AOF is fsynced.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Collection
 

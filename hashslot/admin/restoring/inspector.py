@@ -1,7 +1,5 @@
 """Decide for each key whether and in which form it can be restored, without writing anything. Performs I/O."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections import Counter, defaultdict

@@ -4,8 +4,6 @@ One RESTORE of a large value would stop its owner for seconds, and needs the who
 pieces are added to a scratch key with ordinary commands, and that key is renamed when it is complete.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from hashslot.admin.remote.connection import AdminError, CommandArg, ErrorReply

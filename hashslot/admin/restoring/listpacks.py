@@ -4,8 +4,6 @@ An entry ends with its own length. For three lengths, some releases write that o
 accepts the other form in a RESTORE, and aborts when it reads the value.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 from contextlib import suppress

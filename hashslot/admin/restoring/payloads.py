@@ -6,8 +6,6 @@ rejects is converted, unless that would lose data. Only a rejected RDB version d
 a server gives the same error for an unknown type and for one bad value.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections import defaultdict

@@ -4,8 +4,6 @@ A server with an eviction policy accepts every write, and deletes other keys for
 is measured before each batch. Memory use can only be estimated, so its count of evicted keys is watched too.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Mapping, Sequence
 from itertools import accumulate

@@ -1,7 +1,5 @@
 """Count what becomes of the keys of a restore, in memory that does not grow with their number. No I/O."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Collection

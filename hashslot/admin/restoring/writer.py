@@ -5,8 +5,6 @@ can be repeated. To replace such a key, it is sent a second time. A key that has
 the past deletes it.
 """
 
-from __future__ import annotations
-
 import time
 from collections import defaultdict
 from collections.abc import Iterable, Sequence

@@ -3,8 +3,6 @@
 click cannot parse them: it would take `-pass` for `-p ass`, and importing it takes longer than all the rest of a command.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """--bigkeys, with redis-cli's report. Performs I/O: sockets and standard output."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

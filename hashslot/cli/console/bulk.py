@@ -1,7 +1,5 @@
 """--scan, --pipe and --rdb, each of which returns the exit status. Performs I/O: sockets, files and the standard streams."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 The work is done by the code of `hashslot cluster`.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """`hashslot cli` as a click command, for the help and for programs that call the command group. Performs I/O: exits."""
 
-from __future__ import annotations
-
 import sys
 
 import click

@@ -1,7 +1,5 @@
 """Help, completions and syntax hints from the server's COMMAND DOCS. Performs I/O: one request."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import closing
 from typing import NamedTuple

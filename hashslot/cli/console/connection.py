@@ -1,7 +1,5 @@
 """The client's connection to one server. Performs I/O: sockets."""
 
-from __future__ import annotations
-
 import os
 import selectors
 import socket

@@ -1,7 +1,5 @@
 """Find the local cluster or server that `hashslot cli` connects to by default. Performs I/O: the run directory."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Format replies as redis-cli 8 does: for a terminal, raw, as CSV or as JSON. No I/O."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """--latency and --latency-history, with redis-cli's lines. Performs I/O: sockets, the clock and standard output."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 

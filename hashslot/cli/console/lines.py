@@ -1,7 +1,5 @@
 """Run the lines of the prompt or of standard input. Performs I/O: the standard streams."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Run the client with a command line. Performs I/O: the standard streams, files and the environment."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The interactive prompt, and the only module that imports prompt_toolkit. Performs I/O: the terminal and the history."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

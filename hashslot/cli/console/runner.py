@@ -1,7 +1,5 @@
 """Run the user's commands in a session, and print their replies. Performs I/O: sockets and the output."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Send commands to the current node, across redirects and reconnections. Performs I/O: sockets and the output."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hashslot.cli.console.arguments import ConsoleError, ConsoleOptions, encode_arguments

@@ -3,8 +3,6 @@
 hiredis cannot be used here: it returns the same value for a simple and a bulk string, which are printed differently.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 

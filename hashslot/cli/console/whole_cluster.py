@@ -4,8 +4,6 @@ MONITOR on one node shows only that node's share of the traffic, from which `has
 Replicas are monitored too, because they may serve reads or be promoted. The writes that they replicate are left out.
 """
 
-from __future__ import annotations
-
 import selectors
 import time
 from collections.abc import Collection, Sequence

@@ -3,8 +3,6 @@
 Import this module only where it is used, because `cryptography` would delay a start without TLS.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address

@@ -4,8 +4,6 @@ Each node would apply its own changes (`node/runtime/kept_logins.py`). But the l
 down or has lost its files must not accept a revoked login.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from pathlib import Path
 

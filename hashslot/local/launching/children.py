@@ -1,7 +1,5 @@
 """A node as the launcher sees it: a child process with an address and a directory. Performs I/O: process status."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from pathlib import Path

@@ -5,8 +5,6 @@ cluster.lock        locked while a launcher runs the cluster
 7000/nodes.conf     one node's view of the cluster, written by that node
 """
 
-from __future__ import annotations
-
 import glob
 import json
 import os

@@ -1,7 +1,5 @@
 """The command-line options of all commands that start a local cluster: its size and its settings. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

@@ -3,8 +3,6 @@
 For a new cluster, the topology is written into each node's nodes.conf, so that the nodes know each other from the start.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import shutil

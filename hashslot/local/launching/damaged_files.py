@@ -5,8 +5,6 @@ write. An asynchronous one serves whatever is left, even nothing, and **only its
 So a start without those needs the user's consent, like one without the primary's whole directory (`replacement.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Adds the nodes of a larger `hashslot up --nodes` to the running cluster. Performs I/O: processes."""
 
-from __future__ import annotations
-
 import subprocess
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """The options with which a local cluster is launched, from the command line or from a controlling program. No I/O."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from msgspec import Struct, field

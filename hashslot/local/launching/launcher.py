@@ -6,8 +6,6 @@ a pipe and exits when the parent does, however the parent dies. On macOS and Win
 instead, and that pipe is its standard input.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import shutil

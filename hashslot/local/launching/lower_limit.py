@@ -1,7 +1,5 @@
 """Keep `hashslot up` from evicting a stored cluster's keys under a lower `maxmemory`. Performs I/O: reads files."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from pathlib import Path

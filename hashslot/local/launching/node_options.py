@@ -5,8 +5,6 @@ the launcher needs even if an included file says otherwise. An option that the u
 over the storage of synchronous mode (`replication_mode.py`).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING

@@ -10,8 +10,6 @@ store a `Protection` with the data instead, and share three rules:
 Only an option that says so waives a rule.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import stat
 from contextlib import suppress

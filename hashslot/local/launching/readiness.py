@@ -1,7 +1,5 @@
 """Polls the nodes of a starting cluster until they are ready. Performs I/O: sockets."""
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import Mapping, Sequence

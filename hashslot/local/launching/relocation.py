@@ -5,8 +5,6 @@ address would contact the cluster from which this one was copied. So cluster.jso
 the `former_port`, and every start completes the move before it reads anything else.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 

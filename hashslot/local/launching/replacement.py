@@ -10,8 +10,6 @@ all. An asynchronous replica that has kept running is left to the ordinary failo
 The node keeps its ID and address. No member has to forget or meet it, so an interruption leaves nothing to clean up.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from enum import Enum
 from functools import reduce

@@ -8,8 +8,6 @@
    shard whose nodes restart together waits for an operator. So the mode prevails over the options for the storage.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 
 from hashslot.local.launching.node_options import SYNC_SETTINGS, list_option_names

@@ -1,7 +1,5 @@
 """Checks that all nodes can read the files that their options name. Performs I/O: inspects files."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Sequence

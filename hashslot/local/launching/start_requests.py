@@ -9,8 +9,6 @@ cluster's directory, which needs neither a port nor a common run directory. Ther
   versions must keep sending the `ORDER_FIELDS`.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import time

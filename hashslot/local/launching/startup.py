@@ -4,8 +4,6 @@ The launcher runs this at its start, and a second `hashslot up` runs it for the 
 cluster does not need is imported where it is used.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import time

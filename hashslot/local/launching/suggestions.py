@@ -1,7 +1,5 @@
 """Suggestions for mistyped or unknown options."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from hashslot.node.base.hidden_passwords import mask_passwords

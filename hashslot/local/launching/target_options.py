@@ -1,7 +1,5 @@
 """Fits the size, mode and TLS of a local cluster to its target. No I/O."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from hashslot.local.launching.launch_options import LaunchOptions

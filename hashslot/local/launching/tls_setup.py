@@ -1,7 +1,5 @@
 """TLS settings for the nodes and clients of `hashslot up --tls`. Performs I/O: certificate files and name lookups."""
 
-from __future__ import annotations
-
 import os
 import socket
 from contextlib import suppress

@@ -5,8 +5,6 @@ The latest decision wins. A boot script repeats its line at every start, which i
 another value replaces the stored one. An option that a line leaves out changes nothing, and stays remembered.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from hashlib import sha256
 from itertools import chain

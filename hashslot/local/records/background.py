@@ -1,7 +1,5 @@
 """Runs a `hashslot` command in a session of its own. Performs I/O: processes and the standard streams."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

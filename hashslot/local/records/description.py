@@ -1,7 +1,5 @@
 """Describes a running local cluster, for `hashslot up --json` and for its record in the run directory. No I/O."""
 
-from __future__ import annotations
-
 import os
 from typing import TYPE_CHECKING, Any
 

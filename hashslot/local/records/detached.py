@@ -11,8 +11,6 @@ Each has a directory in the user's run directory:
 The lock shows whether the recorded process ID still belongs to the cluster, so `down` never signals another process.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Reads the ends of several log files as one log, and follows them. Performs I/O: files."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator, Sequence

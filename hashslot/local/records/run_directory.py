@@ -6,8 +6,6 @@ passwords. `hashslot node` imports this module at its start, so it must import l
 The directory is in the user's home, because macOS deletes temporary files after three days, and shells differ in TMPDIR.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

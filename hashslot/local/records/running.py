@@ -1,7 +1,5 @@
 """Finds this user's running clusters and servers, and checks their health. Performs I/O: files and sockets."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path

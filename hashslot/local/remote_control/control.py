@@ -4,8 +4,6 @@ The cluster stops when stdin is closed, so it never outlives the controlling pro
 but is ignored, because that program may still need the cluster during its own cleanup.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import select

@@ -4,8 +4,6 @@ A tool adds only its policy: which nodes get a fault, and when. The fixtures sec
 use `LocalCluster`, whose nodes notice a fault as they would in production.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 
 from msgspec import Struct

@@ -4,8 +4,6 @@ A fault of `fault_table.py` changes an `InjectedFaults`, and its caller then sen
 That also brings a restarted or resumed node up to date. `adopt` goes the other way, from the nodes' reports to the record.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import combinations

@@ -4,8 +4,6 @@ It speaks the protocol of `messages.py`. Like hashslot's own launcher, it is a p
 is closed, so that they do not outlive a controlling program that is killed.
 """
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

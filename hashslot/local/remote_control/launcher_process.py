@@ -1,7 +1,5 @@
 """The client of a launcher's control channel, which `messages.py` defines. Performs I/O: a subprocess and its pipes."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import threading

@@ -4,8 +4,6 @@ The nodes are forked by a separate launcher process (`control.py`), so that the 
 Unlike in the test API, failures are not announced to the other nodes: they detect them as in production.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Mapping, Sequence

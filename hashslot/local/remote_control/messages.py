@@ -6,8 +6,6 @@ Each is one line of JSON, and each request is answered with a `LauncherReply` or
     {"do": "kill", "node": 0}                                           every later one: `LauncherCommand`
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Kills, pauses, resumes and restarts local nodes, for `fault_table.py`. Performs I/O: the launcher, and /proc or ps."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -1,7 +1,5 @@
 """Finds the server program that a local cluster runs, and what its version can do. Performs I/O: a subprocess."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -7,8 +7,6 @@ Times only show that a table is a trace. Their unit is rarely stated, and is oft
 decoded as Latin-1, which preserves the bytes of any key.
 """
 
-from __future__ import annotations
-
 import csv
 import re
 from collections.abc import Iterable, Iterator

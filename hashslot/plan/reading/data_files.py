@@ -1,7 +1,5 @@
 """Turn RDB and AOF data into workload records, with the parsers that a node uses. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterable, Iterator
 from itertools import chain
 

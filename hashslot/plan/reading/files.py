@@ -1,7 +1,5 @@
 """Stream a file as blocks or lines, whatever its compression and line endings. Performs I/O: reads files."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing
 from itertools import chain

@@ -6,8 +6,6 @@
 Any text can be a key, so lines that look like a table are refused unless a header says what they are.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@ MONITOR's output goes to a temporary file per primary and is parsed afterwards, 
 monitor has not read. The keys are measured after that, so that those commands are not in the log.
 """
 
-from __future__ import annotations
-
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping

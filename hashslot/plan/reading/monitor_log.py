@@ -3,8 +3,6 @@
 1700000000.123456 [0 127.0.0.1:50092] "SET" "user:1" "caf\\xc3\\xa9"
 """
 
-from __future__ import annotations
-
 import re
 from codecs import escape_decode
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Recognize the output of Redis's tools that is no workload, and would otherwise pass for a list of keys. No I/O."""
 
-from __future__ import annotations
-
 import re
 
 from hashslot.plan.records import PlanError

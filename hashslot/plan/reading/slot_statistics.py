@@ -1,7 +1,5 @@
 """Parse the slot statistics that `hashslot simulate what-if save=FILE` has written. No I/O."""
 
-from __future__ import annotations
-
 import json
 
 from hashslot.cluster.slots import expand_ranges

@@ -9,8 +9,6 @@ directory), saved slot statistics, or the address of a running server. Files may
 The format is detected from the contents, and only a block of the input is in memory at a time.
 """
 
-from __future__ import annotations
-
 import codecs
 import os
 import re

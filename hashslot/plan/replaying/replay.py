@@ -8,8 +8,6 @@ Requests are sent on schedule whether or not earlier ones were answered, so a de
 cluster client, the replay follows redirects and retries for a while, so a write may run twice around a failover.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import os

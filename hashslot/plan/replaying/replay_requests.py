@@ -4,8 +4,6 @@ All clients of the log share one connection per node, which keeps the order of t
 that a replay sends may block a connection or change its state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from hashlib import sha1
 from typing import Any

@@ -3,8 +3,6 @@
 Patterns and tags are hidden too, because an ID that occurs rarely, such as a customer's name, stays in its pattern.
 """
 
-from __future__ import annotations
-
 import re
 
 from hashslot.plan.records import EMPTY_KEY

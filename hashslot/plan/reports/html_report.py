@@ -1,7 +1,5 @@
 """The full report as one web page, without scripts or external files. All text is escaped. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from html import escape
 

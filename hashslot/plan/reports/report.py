@@ -3,8 +3,6 @@
 The entries of its lists are dataclasses, because `pandas.DataFrame` turns those into rows.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 from typing import Literal

@@ -1,7 +1,5 @@
 """The short report for the terminal. No I/O."""
 
-from __future__ import annotations
-
 import textwrap
 from collections.abc import Callable, Iterator, Sequence
 from itertools import accumulate

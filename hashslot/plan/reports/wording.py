@@ -1,7 +1,5 @@
 """The sentences and numbers that the terminal report and the web page share. No I/O."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterable, Sequence

@@ -3,8 +3,6 @@
 Each function yields lists of rules, the most natural first. Patterns are those of `patterns.py`, without braces.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence

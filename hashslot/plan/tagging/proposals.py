@@ -11,8 +11,6 @@ That proposal fixes all that a renaming can fix. The alternatives spread the loa
 If only some keys of an operation share an ID, one alternative tags those, and names the keys to take out of it.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Measure what hash tags do to a workload, and choose the proposals that are worth showing. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from itertools import chain
 from operator import attrgetter

@@ -1,7 +1,5 @@
 """The hash tag rules that a user gives to `plan`, the lab or an experiment. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from hashslot.formats.tag_rules import TagRules

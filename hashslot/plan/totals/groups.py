@@ -1,7 +1,5 @@
 """Group operations by their problem, command and key patterns, with a count, an example and a sample of keys. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import cache

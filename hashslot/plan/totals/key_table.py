@@ -5,8 +5,6 @@ chosen by their hash, so that a key is either always in the sample or never. The
 stay exact. The numbers of keys, and the figures of single keys and hash tags, become estimates.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections import defaultdict
 from collections.abc import Callable, Iterable

@@ -1,7 +1,5 @@
 """Divide the slots among shards as `hashslot cluster` would, and add up each shard's load. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 from hashslot.cluster.slots import expand_ranges

@@ -5,8 +5,6 @@ the patterns seen so far form a tree of segments, and a node with many children 
 values are enough if the keys of one operation share them.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field

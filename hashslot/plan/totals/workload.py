@@ -1,7 +1,5 @@
 """Add up the records of sources: the load of each key and slot, and the problems. No I/O. Hot: runs once per request."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field

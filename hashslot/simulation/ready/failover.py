@@ -6,8 +6,6 @@ the zone of p1. The run ends after at most 20 node timeouts: a shard that is sti
 that could elect one.
 """
 
-from __future__ import annotations
-
 from hashslot.simulate import Cluster, resolve_name
 
 CHART = {"y": "without_owner_ms", "x": "node_timeout"}

@@ -4,8 +4,6 @@ All nodes are healthy and there are no clients, so the traffic consists of pings
 Above 30 nodes, one real node of each role runs among scripted peers that mirror its behavior.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from hashslot.simulate import measure_bus_traffic

@@ -12,8 +12,6 @@ writes. `cure` selects a mitigation, and each gets the same `nodes` machines:
 - split key: the hottest key is split into `parts` keys, like a hash split by field, and each request uses one of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any
 

@@ -5,8 +5,6 @@ current owner of its slot. With `wait=1`, a write counts as acknowledged only on
 fault="all killed", p1 dies together with its replica, and all data in their memory is lost.
 """
 
-from __future__ import annotations
-
 from hashslot.simulate import Cluster, ScenarioError
 
 CHART = {"y": "lost", "x": "fault", "by": "wait"}

@@ -11,8 +11,6 @@ a MONITOR log, a list of keys or an RDB file. `count` is the number of keys to g
 the first of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

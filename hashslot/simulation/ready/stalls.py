@@ -5,8 +5,6 @@ stalls last `stall` on average, with an exponential distribution, and are the sa
 that stalls for longer than the node timeout is replaced, although it would have continued.
 """
 
-from __future__ import annotations
-
 from random import Random
 
 from hashslot.simulate import Cluster, ScenarioError

@@ -17,8 +17,6 @@ source of `hashslot plan`, such as a MONITOR log. Each number of shards is then 
 The commands that carry out each plan are printed below the table.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import Any
 

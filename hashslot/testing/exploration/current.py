@@ -1,7 +1,5 @@
 """Connects `explore()` to the test that is running. The pytest plugin imports this for any test, so it imports nothing."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 

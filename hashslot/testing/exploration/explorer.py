@@ -4,8 +4,6 @@ Two runs without faults come first. They show which keys are random, and whether
 A finding counts only if it repeats, so that a test that fails by chance is not blamed on the current fault.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Container, Generator, Hashable, Iterable, Iterator
 from dataclasses import dataclass, field, replace

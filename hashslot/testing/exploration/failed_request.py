@@ -5,8 +5,6 @@ must be over when the test sends that request itself, to check the result. So th
 count before its own request leaves.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from hashslot.node.net.clock import ticks_ns

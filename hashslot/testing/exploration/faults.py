@@ -1,7 +1,5 @@
 """The faults of an exploration, its options, and the plan of one run with its textual ID. No I/O."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ The nodes hold the request at a breakpoint, and its client learns of a crash onl
 a run does not depend on how long a failover takes on this machine.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass

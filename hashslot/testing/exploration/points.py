@@ -4,8 +4,6 @@ A request is identified by its command, its first key and its position among suc
 is not repeatable: a pipeline reaches several nodes at once, and workers poll. Values are never compared.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Hashable, Iterable, Sequence

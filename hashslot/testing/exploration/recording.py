@@ -1,7 +1,5 @@
 """The requests of a block, as the nodes report them, and the result of a run. Performs I/O: reads the trace."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 import threading

@@ -1,7 +1,5 @@
 """One run of a test with its blocks, and the loop over runs for unittest and scripts. Performs I/O: a thread, stderr."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import re

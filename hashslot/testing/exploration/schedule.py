@@ -8,8 +8,6 @@ The line alone does not decide what becomes of an error: any caller may swallow 
 would have found something. So a failed request keeps its priority in each such situation, until a run has settled that.
 """
 
-from __future__ import annotations
-
 import heapq
 import itertools
 from collections import Counter

@@ -1,7 +1,5 @@
 """Creates the parts that all test servers have, and gives each its collaborators."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from hashslot.testing.parts.clock import ServerClock

@@ -1,7 +1,5 @@
 """The clock of test servers: the test moves it with methods, or it follows freezegun and time-machine."""
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Callable

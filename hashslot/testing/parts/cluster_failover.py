@@ -3,8 +3,6 @@
 A lost primary is replaced with CLUSTER FAILOVER TAKEOVER, which needs no timeout and no majority.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The roles and slot owners of a test cluster: reading them from the nodes, and waiting until the nodes agree on them."""
 
-from __future__ import annotations
-
 import itertools
 from contextlib import suppress
 

@@ -4,8 +4,6 @@ Replicas are promoted with CLUSTER FAILOVER TAKEOVER, which bypasses the checks 
 only a node that has all acknowledged writes may therefore be chosen.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

@@ -4,8 +4,6 @@ It is a port that no node announces. One reachable node at a time also accepts c
 nor a second IP address.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from hashslot.client.replies import Address

@@ -1,7 +1,5 @@
 """How test servers react when a node is lost or returns. Failures are announced at once, instead of being detected."""
 
-from __future__ import annotations
-
 from hashslot.local.remote_control.messages import NodeHandle
 from hashslot.testing.parts.network import GroupNetwork
 

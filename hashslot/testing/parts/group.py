@@ -1,7 +1,5 @@
 """The nodes of test servers: starting and stopping them, and sending them commands."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Iterable, Mapping

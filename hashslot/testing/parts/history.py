@@ -1,7 +1,5 @@
 """The faults and clock changes that test servers have had since their last reset. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from hashslot.local.remote_control.messages import NodeHandle

@@ -1,7 +1,5 @@
 """Sends the nodes of test servers the requests of `local/remote_control/faults.py` that apply their network faults."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec.structs import replace

@@ -5,8 +5,6 @@ clients. Before a node goes down, it stops serving clients, its replicas catch u
 A synchronous cluster is stricter: see `cluster_writes.py`.
 """
 
-from __future__ import annotations
-
 import math
 from contextlib import suppress
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ A node is restarted if it is down or has been restarted by the test. So is the i
 shard that has changed. These primaries start with a higher epoch, so that their replicas follow them again.
 """
 
-from __future__ import annotations
-
 from hashslot.client.replies import parse_info_fields
 from hashslot.health.node_status import Layout
 from hashslot.local.remote_control.faults import NodeConditions

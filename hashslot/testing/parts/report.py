@@ -1,7 +1,5 @@
 """What test servers report about a failed test: its faults and commands, and the nodes' roles and log lines."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Iterable

@@ -1,7 +1,5 @@
 """Faults for single requests, which `answer` and `delay` inject."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Sequence
 from typing import Literal, get_args

@@ -1,7 +1,5 @@
 """Restores the initial state of test servers between tests, with as few restarts as possible."""
 
-from __future__ import annotations
-
 import warnings
 from dataclasses import dataclass, field
 from typing import Any

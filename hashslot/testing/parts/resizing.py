@@ -1,7 +1,5 @@
 """Adds shards to a test cluster and removes them, with the steps of `hashslot cluster add-shard` and `del-shard`."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from statistics import mode
 

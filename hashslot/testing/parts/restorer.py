@@ -1,7 +1,5 @@
 """Gives a node that was killed or paused, or is new, the test's state that the other nodes have."""
 
-from __future__ import annotations
-
 from hashslot.local.remote_control.messages import NodeHandle
 from hashslot.testing.parts.clock import ServerClock
 from hashslot.testing.parts.group import NodeGroup

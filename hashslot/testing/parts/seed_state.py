@@ -1,7 +1,5 @@
 """The data and settings that a reset restores: those of `load`, and the seed layers of wider-scoped fixtures."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Promotes the replicas of a `SentinelGroup`, and keeps its Sentinel endpoints up to date."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from hashslot.client.replies import Request

@@ -1,7 +1,5 @@
 """The roles in a `SentinelGroup`: the Sentinel endpoints, one primary and its replicas."""
 
-from __future__ import annotations
-
 from hashslot.local.remote_control.messages import NodeHandle
 from hashslot.testing.parts.group import Key, NodeGroup
 from hashslot.testing.parts.topology import GroupTopology

@@ -4,8 +4,6 @@ Only the nodes remember which slots are open, so a move can be finished after a 
 are imported on first use, so other tests do not pay for them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING

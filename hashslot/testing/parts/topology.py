@@ -1,7 +1,5 @@
 """The roles of test servers, and the names by which a test refers to their nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import cast
 

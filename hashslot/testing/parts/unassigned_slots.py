@@ -1,7 +1,5 @@
 """Takes slots of a test cluster from their owners with CLUSTER DELSLOTS, and gives them back with their keys."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import partial
 

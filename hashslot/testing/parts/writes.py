@@ -1,7 +1,5 @@
 """Keeps the acknowledged writes of test servers safe while a node goes down, and decides which replica has them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from hashslot.local.remote_control.messages import NodeHandle

@@ -1,7 +1,5 @@
 """The pytest hooks of `--hashslot-plan`. With pytest-xdist, each worker records, and the controller reports."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

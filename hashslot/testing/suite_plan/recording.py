@@ -3,8 +3,6 @@
 As in an exploration, the nodes report what runs, whichever client or process has sent it, and `CallLog` adds the line.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager, nullcontext

@@ -3,8 +3,6 @@
 Code that means one key sends GET or SET. Such a line therefore computes its keys, and may have several outside the tests.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from hashslot.cluster.slots import hash_tag

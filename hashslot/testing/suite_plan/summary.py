@@ -1,7 +1,5 @@
 """Checks the recording of a suite as `hashslot plan` checks a log, and lists the problems by cause. No I/O."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections import Counter

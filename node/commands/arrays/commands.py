@@ -3,8 +3,6 @@
 Range commands are in `ranges.py`. See https://redis.io/docs/data-types/arrays/.
 """
 
-from __future__ import annotations
-
 from hashslot.node.base.version import is_later
 from hashslot.node.commands.arguments import SPACES, parse_integer, parse_unsigned
 from hashslot.node.engine.emulation import get_client_version

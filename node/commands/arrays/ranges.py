@@ -3,8 +3,6 @@
 Ranges include both ends. If `start` is greater than `end`, the range is traversed backwards.
 """
 
-from __future__ import annotations
-
 from array import array as packed_array
 from collections.abc import Callable, Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """BITOP: bitwise operations on whole strings. A shorter string counts as padded with zero bytes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hashslot.node.commands.bitmaps.commands import lookup_bitmap

@@ -1,7 +1,5 @@
 """The integer types of BITFIELD. Their bounds need Python's unlimited integers."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 

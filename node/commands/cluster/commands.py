@@ -6,8 +6,6 @@ operation, including writing nodes.conf, are applied before the reply is sent. T
 See https://redis.io/docs/reference/cluster-spec/.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """DISCARDED: list, read and delete the sets of keys that this node has saved before dropping them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import msgspec

@@ -5,8 +5,6 @@ server process, because `position` is valid only there. Any other process, for e
 slot from its beginning.
 """
 
-from __future__ import annotations
-
 import re
 from functools import cache, lru_cache
 

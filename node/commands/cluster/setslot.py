@@ -3,8 +3,6 @@
 The subcommands join the command group of `commands.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

@@ -4,8 +4,6 @@ Both interfaces drive the same jobs (`node/migration/`). CLUSTER SYNCSLOTS is th
 target. The subcommands join the command group of `commands.py`.
 """
 
-from __future__ import annotations
-
 from hashslot.cluster.discarded_keys import DiscardCause
 from hashslot.cluster.events import ClusterError
 from hashslot.cluster.machine import ClusterMachine

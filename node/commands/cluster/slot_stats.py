@@ -3,8 +3,6 @@
 The subcommand joins the command group of `slots.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from operator import itemgetter
 

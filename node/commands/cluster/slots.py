@@ -3,8 +3,6 @@
 The subcommands join the command group of `setslot.py`. See https://redis.io/commands/?group=cluster.
 """
 
-from __future__ import annotations
-
 from itertools import islice
 
 from hashslot.cluster.routing import DOWN

@@ -4,8 +4,6 @@ Nothing invalidates an entry. It is stored with all the state that its reply dep
 is equal. Comparing takes a small part of the time that building the reply does.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """TRIMSLOTS (Redis 8.4): delete the keys of slots that have migrated away. A Redis primary sends it to its replicas."""
 
-from __future__ import annotations
-
 from hashslot.cluster.slots import SlotError, parse_ranges
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.cluster.commands import require_cluster

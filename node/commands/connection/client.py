@@ -1,7 +1,5 @@
 """The CLIENT command: inspect and manage client connections."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable
 from functools import partial

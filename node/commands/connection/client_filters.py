@@ -1,7 +1,5 @@
 """The filters of CLIENT LIST and CLIENT KILL, as in Redis 7.4 and Valkey 9, including the NOT- forms."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from hashslot.node.base.version import only_in_valkey

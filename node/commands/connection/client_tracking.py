@@ -3,8 +3,6 @@
 The subcommands join the command group of `client.py`. `node/clients/tracking.py` sends the invalidations.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Connection commands: authentication, protocol version and database selection. CLIENT is in `client.py`."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from hashslot.node.commands.arguments import OptionReader, parse_int32, parse_integer

@@ -3,8 +3,6 @@
 The subcommand joins the command group of `client.py`. `node/clients/maint_notifications.py` sends the notifications.
 """
 
-from __future__ import annotations
-
 from hashslot.node.base.version import NOT_IN_REDIS
 from hashslot.node.clients.maint_notifications import ENDPOINT_TYPES, NO_ADDRESS
 from hashslot.node.commands.connection.client_tracking import group as client_group

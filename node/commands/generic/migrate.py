@@ -4,8 +4,6 @@ Unlike Redis, the node serves other clients while the keys are transferred; `nod
 which of them must wait. MIGRATE is therefore not allowed in a transaction, which must be atomic.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The OBJECT command: a value's encoding, reference count, idle time and access frequency."""
 
-from __future__ import annotations
-
 from hashslot.node.commands.help import add_help
 from hashslot.node.keyspace.database import Value
 from hashslot.node.protocol.errors import CommandError

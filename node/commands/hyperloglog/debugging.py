@@ -1,7 +1,5 @@
 """PFDEBUG and PFSELFTEST, which are meant for tests."""
 
-from __future__ import annotations
-
 from hashslot.node.commands.hyperloglog.commands import CORRUPTED, lookup_for_write
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag, KeySpec

@@ -1,7 +1,5 @@
 """JSON array commands (https://redis.io/docs/latest/commands/?group=json)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hashslot.node.commands.json.commands import convert_to_resp3, parse_reply_format

@@ -3,8 +3,6 @@
 See https://redis.io/docs/latest/commands/?group=json.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import chain
 from typing import Any

@@ -8,8 +8,6 @@ and replies for the last.
 Keyspace events have RedisJSON's names ("json.set"). Error texts are those of Redis 8.0.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

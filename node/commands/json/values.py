@@ -1,7 +1,5 @@
 """JSON commands for numbers, strings, booleans and objects (https://redis.io/docs/latest/commands/?group=json)."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

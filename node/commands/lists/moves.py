@@ -3,8 +3,6 @@
 They are propagated as a pop and a push, which replicas of every version can apply.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from hashslot.node.commands.arguments import parse_integer, parse_timeout_ms

@@ -1,7 +1,5 @@
 """Bloom filter commands (https://redis.io/docs/data-types/probabilistic/bloom-filter/)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hashslot.node.commands.arguments import OptionReader, parse_integer

@@ -3,8 +3,6 @@
 Even in Redis 8 these commands come from a module, so their command group is "module".
 """
 
-from __future__ import annotations
-
 from hashslot.node.kernels.scalars import parse_double
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import Args

@@ -1,7 +1,5 @@
 """Count-min sketch commands (https://redis.io/docs/data-types/probabilistic/count-min-sketch/)."""
 
-from __future__ import annotations
-
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.probabilistic.common import (
     SKETCH_DEPTH_MAX,

@@ -1,7 +1,5 @@
 """Cuckoo filter commands (https://redis.io/docs/data-types/probabilistic/cuckoo-filter/)."""
 
-from __future__ import annotations
-
 from hashslot.node.commands.arguments import OptionReader, parse_integer
 from hashslot.node.commands.probabilistic.common import (
     EXISTS,

@@ -1,7 +1,5 @@
 """T-digest commands (https://redis.io/docs/data-types/probabilistic/t-digest/)."""
 
-from __future__ import annotations
-
 import math
 
 from hashslot.node.commands.arguments import OptionReader, parse_integer

@@ -1,7 +1,5 @@
 """Top-K commands, which track the most frequent items (https://redis.io/docs/data-types/probabilistic/top-k/)."""
 
-from __future__ import annotations
-
 from itertools import chain
 
 from hashslot.node.commands.arguments import parse_integer

@@ -1,7 +1,5 @@
 """Pub/sub commands (https://redis.io/docs/interact/pubsub/)."""
 
-from __future__ import annotations
-
 from hashslot.node.clients.pubsub import Subscribers
 from hashslot.node.commands.help import add_help
 from hashslot.node.protocol.errors import CommandError

@@ -3,8 +3,6 @@
 `node/scripts/libraries.py` stores and runs the libraries. Commands that change them are propagated verbatim.
 """
 
-from __future__ import annotations
-
 from hashslot.node.binary.errors import PayloadError
 from hashslot.node.commands.help import container_help
 from hashslot.node.commands.scripting.scripts import SCRIPT_RUN_FLAGS, UNKNOWN_KEY_USE_NOTE, build_script_key_specs

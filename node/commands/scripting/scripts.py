@@ -1,7 +1,5 @@
 """EVAL and SCRIPT: Lua scripts (https://redis.io/docs/interact/programmability/eval-intro/). `node/scripts/` runs them."""
 
-from __future__ import annotations
-
 from hashslot.node.base.version import NOT_IN_REDIS, only_in_valkey
 from hashslot.node.commands.help import container_help
 from hashslot.node.protocol.changes import NewArity

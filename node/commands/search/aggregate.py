@@ -1,7 +1,5 @@
 """FT.AGGREGATE and FT.CURSOR (https://redis.io/docs/latest/commands/ft.aggregate/). See `node/queries/aggregation/`."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from hashslot.node.commands.query_runner import run_query

@@ -3,8 +3,6 @@
 A standalone server propagates a change as it was sent. A cluster agrees on a new catalog (`cluster/catalog.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """The commands that create, change and describe indexes (https://redis.io/docs/latest/commands/?group=search)."""
 
-from __future__ import annotations
-
 from hashslot.node.commands.query_runner import run_query
 from hashslot.node.commands.search.catalog import change_catalog, check_index_access, find_index, refresh_catalog
 from hashslot.node.protocol.errors import CommandError

@@ -3,8 +3,6 @@
 They name no keys but reach all of them, so they are administrative commands that also need access to all keys.
 """
 
-from __future__ import annotations
-
 from msgspec import msgpack
 
 from hashslot.cluster.catalog import Catalog

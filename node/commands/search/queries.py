@@ -1,7 +1,5 @@
 """FT.SEARCH and FT.EXPLAIN. The modules that implement them are imported when they are first used."""
 
-from __future__ import annotations
-
 from hashslot.node.commands.query_runner import run_query
 from hashslot.node.commands.search.catalog import check_index_access, find_index
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag

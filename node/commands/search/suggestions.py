@@ -1,7 +1,5 @@
 """Auto-complete commands (https://redis.io/docs/latest/commands/ft.sugadd/). They use an ordinary key, and no index."""
 
-from __future__ import annotations
-
 import math
 from array import array
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 See https://redis.io/docs/latest/operate/oss_and_stack/management/security/acl/.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import islice
 from typing import Any

@@ -1,7 +1,5 @@
 """The fields of INFO cluster that show faults outside the cluster's own state, for alerts and `hashslot cluster check`."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from hashslot.node.state.client import SlowPathFlags

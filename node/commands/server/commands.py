@@ -1,7 +1,5 @@
 """Commands for the server as a whole, such as FLUSHALL, INFO, MONITOR and SHUTDOWN. INFO's sections are in `node/stats/`."""
 
-from __future__ import annotations
-
 from hashslot.node.base.version import (
     HASHSLOT_VERSION,
     is_later,

@@ -1,7 +1,5 @@
 """The CONFIG command: read, change and rewrite settings, and reset statistics."""
 
-from __future__ import annotations
-
 from hashslot.node.commands.help import add_help
 from hashslot.node.protocol import errors
 from hashslot.node.protocol.changes import NewArity

@@ -5,8 +5,6 @@ Subcommands for structures that hashslot does not have (quicklists, heap maps) s
 Performs I/O: DEBUG SLEEP blocks the process and DEBUG PANIC aborts it.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

@@ -1,7 +1,5 @@
 """The HOTKEYS command: find the keys that use the most CPU time or network traffic."""
 
-from __future__ import annotations
-
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.commands.arguments import OptionReader, parse_integer
 from hashslot.node.commands.help import add_help

@@ -4,8 +4,6 @@ Fields for features that hashslot lacks, such as fork-based saving, have the val
 Monitoring polls INFO, so each default section is one f-string, which is several times faster than a line at a time.
 """
 
-from __future__ import annotations
-
 import os
 import platform
 import sys

@@ -3,8 +3,6 @@
 Every new cluster client sends COMMAND, so each command's entry is encoded only once per process. Metadata never changes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from functools import cache, lru_cache
 

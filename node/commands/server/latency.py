@@ -1,7 +1,5 @@
 """The LATENCY command: latency spikes by event, and per-command latency histograms."""
 
-from __future__ import annotations
-
 from hashslot.node.commands.help import add_help
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag

@@ -4,8 +4,6 @@ Version 5 is Georg Nees's "Schotter" (1968): a grid of squares that grows more d
 draws the hash slots as a ring with one arc per shard.
 """
 
-from __future__ import annotations
-
 import math
 
 from hashslot.gossip.ids import RandomSource

@@ -1,7 +1,5 @@
 """The MEMORY command: memory statistics, per-key usage and diagnostics."""
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Iterator
 from typing import TYPE_CHECKING

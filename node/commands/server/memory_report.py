@@ -1,7 +1,5 @@
 """A breakdown of memory use, shared by INFO memory and the MEMORY command."""
 
-from __future__ import annotations
-
 import sys
 from typing import TYPE_CHECKING
 

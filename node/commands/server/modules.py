@@ -1,7 +1,5 @@
 """The MODULE command. Module types such as JSON are built in, so modules can be listed but not loaded or unloaded."""
 
-from __future__ import annotations
-
 from hashslot.node.commands.help import add_help
 from hashslot.node.commands.server.info_sections import list_modules
 from hashslot.node.protocol.errors import CommandError

@@ -3,8 +3,6 @@
 `node/dataset/rdb_saver.py` writes the RDB file.
 """
 
-from __future__ import annotations
-
 from hashslot.node.base.logs import log
 from hashslot.node.base.version import only_in_valkey
 from hashslot.node.protocol.changes import NewOptions

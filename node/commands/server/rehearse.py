@@ -5,8 +5,6 @@ production nodes must not. Each subcommand here affects one node. The control po
 combines them into faults of a whole cluster.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """The subcommands of REHEARSE that move a node's wall clock (`node/state/adjustable_clock.py`)."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from hashslot.node.protocol.errors import SYNTAX, CommandError

@@ -8,8 +8,6 @@ The caller sends RESET, PIN and UNPIN to every node. A primary handles its data 
 replicas handle theirs at the same point of the replication stream. Each node handles its own configuration and clients.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """REHEARSE TRACE, with which the fixtures observe requests and stop at one of them (`node/rehearse/tracer.py`)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 
@@ -81,7 +79,7 @@ def _decode[Decoded](encoded: bytes, kind: type[Decoded]) -> Decoded:
     """Return the `kind` of object in the JSON text `encoded`. Raises: CommandError if it is invalid."""
     try:
         return msgspec.json.decode(encoded, type=kind)
-    except (ValueError, RecursionError, msgspec.DecodeError):
+    except ValueError, RecursionError, msgspec.DecodeError:
         raise CommandError(SYNTAX) from None
 
 

@@ -1,7 +1,5 @@
 """Replace the data of a running node with that of its AOF (DEBUG LOADAOF). Performs I/O: flushes and reads the AOF."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Replication commands, FAILOVER, WAIT and WAITAOF (https://redis.io/docs/management/replication/)."""
 
-from __future__ import annotations
-
 import re
 from functools import partial
 

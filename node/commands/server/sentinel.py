@@ -4,8 +4,6 @@ The node monitors nothing and holds no election. `hashslot.SentinelGroup` change
 clients it has only the commands of a Sentinel, so that an application cannot mistake it for a server.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial

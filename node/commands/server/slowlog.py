@@ -1,7 +1,5 @@
 """SLOWLOG and COMMANDLOG: the logs of slow commands, large requests and large replies."""
 
-from __future__ import annotations
-
 from itertools import islice
 
 from hashslot.node.base.version import NOT_IN_REDIS

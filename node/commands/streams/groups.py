@@ -1,7 +1,5 @@
 """XGROUP, which manages consumer groups."""
 
-from __future__ import annotations
-
 from hashslot.node.commands.arguments import OptionReader
 from hashslot.node.commands.help import add_help
 from hashslot.node.commands.streams.common import (

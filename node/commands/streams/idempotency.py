@@ -4,8 +4,6 @@ XADD IDMP itself is in `commands.py`. It is propagated as a plain XADD followed 
 replicas that do not support it.
 """
 
-from __future__ import annotations
-
 from hashslot.node.commands.arguments import OptionReader
 from hashslot.node.commands.streams.common import parse_stream_id
 from hashslot.node.protocol.errors import NO_SUCH_KEY, SYNTAX, CommandError

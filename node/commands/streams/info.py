@@ -1,7 +1,5 @@
 """XINFO, which describes a stream, its consumer groups and their consumers."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hashslot.node.commands.arguments import parse_integer

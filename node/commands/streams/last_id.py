@@ -1,7 +1,5 @@
 """XSETID, which sets a stream's last ID and its counters."""
 
-from __future__ import annotations
-
 from hashslot.node.base.version import is_later
 from hashslot.node.commands.arguments import OptionReader
 from hashslot.node.commands.streams.common import parse_stream_id, propagate_group_position

@@ -3,8 +3,6 @@
 The effects are sent as XDEL and XACK, which older replicas support.
 """
 
-from __future__ import annotations
-
 from hashslot.node.state.context import Context
 from hashslot.node.types.streams.ids import format_id
 

@@ -1,7 +1,5 @@
 """The MAXCOUNT and MAXSIZE options of XREAD and XREADGROUP, which limit a reply over all its streams."""
 
-from __future__ import annotations
-
 from hashslot.node.types.streams.ids import ID_MAX
 from hashslot.node.types.streams.stream import Stream
 

@@ -3,8 +3,6 @@
 Deletions are propagated as DEL or UNLINK, which every replica supports.
 """
 
-from __future__ import annotations
-
 from hashslot.node.commands.strings.commands import COMPARISONS, is_comparison_met
 from hashslot.node.protocol.errors import WRONG_TYPE, CommandError, arity_error
 from hashslot.node.protocol.registry import KEY_READ, Args, CommandGroup, Flag, KeySpec

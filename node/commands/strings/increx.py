@@ -3,8 +3,6 @@
 It is propagated as SET, which every replica supports.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, NamedTuple
 

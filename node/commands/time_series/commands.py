@@ -1,7 +1,5 @@
 """The commands on one time series, and on compaction rules."""
 
-from __future__ import annotations
-
 from hashslot.node.binary.errors import PayloadError
 from hashslot.node.commands.query_runner import run_query
 from hashslot.node.commands.time_series import rules

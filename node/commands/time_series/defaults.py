@@ -3,8 +3,6 @@
 They are propagated as part of the command, so that a replica or an AOF gives the same series under other settings.
 """
 
-from __future__ import annotations
-
 from hashslot.node.commands.time_series.options import Options
 from hashslot.node.protocol.registry import Args
 from hashslot.node.settings.modules import TimeSeriesSettings

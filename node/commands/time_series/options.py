@@ -4,8 +4,6 @@ As in RedisTimeSeries, an option is found by its keyword wherever it stands, and
 depend on that: redis-py sends ON_DUPLICATE and IGNORE after LABELS, which takes all remaining arguments.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from itertools import takewhile

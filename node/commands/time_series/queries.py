@@ -3,8 +3,6 @@
 Each shard filters and aggregates its own series. The node that received the command sorts them by key and groups them.
 """
 
-from __future__ import annotations
-
 import heapq
 from array import array
 from collections.abc import Iterator, Sequence

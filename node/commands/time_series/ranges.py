@@ -1,7 +1,5 @@
 """Filter, aggregate and format the samples of a time series, a chunk at a time so that a query can be suspended. No I/O."""
 
-from __future__ import annotations
-
 import heapq
 import math
 from array import array

@@ -5,8 +5,6 @@ ends the rule without touching the other. While a slot moves key by key, a missi
 Commands that need it then reply TRYAGAIN.
 """
 
-from __future__ import annotations
-
 from hashslot.node.keyspace.database import Database
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.state.context import Context

@@ -1,7 +1,5 @@
 """Transaction commands (https://redis.io/docs/interact/transactions/)."""
 
-from __future__ import annotations
-
 from hashslot.node.engine.target_checks import check_watched_slot, get_client_target, list_watched_keys
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag, KeySpec

@@ -3,8 +3,6 @@
 See https://redis.io/docs/latest/develop/data-types/vector-sets/.
 """
 
-from __future__ import annotations
-
 import math
 from array import array
 from bisect import bisect_left, bisect_right

@@ -1,7 +1,5 @@
 """Logs a TLS client in by the name in its certificate."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from hashslot.node.state.client import Client

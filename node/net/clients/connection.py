@@ -4,8 +4,6 @@ Requests run in the order of arrival, and replies are sent in the same order. If
 request is postponed (`Postponed`), everything after it is queued until then.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable

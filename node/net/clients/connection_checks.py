@@ -1,7 +1,5 @@
 """Choose the connections that need a periodic check: those that were active, and those that may have timed out. No I/O."""
 
-from __future__ import annotations
-
 from collections import deque
 
 from hashslot.node.assembly.node import Node

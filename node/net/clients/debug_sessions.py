@@ -6,8 +6,6 @@ A forked session only runs the script. It keeps the client's socket and the log.
 redirected to /dev/null, so that it cannot affect files, replicas or other clients.
 """
 
-from __future__ import annotations
-
 import gc
 import logging
 import os

@@ -1,7 +1,5 @@
 """Join the replies to one read from a client's socket, keeping the labels that synchronous mode needs. No I/O."""
 
-from __future__ import annotations
-
 from itertools import groupby
 from operator import itemgetter
 

@@ -3,8 +3,6 @@
 CONFIG SET can change `port`, `tls-port` and `bind` at any time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

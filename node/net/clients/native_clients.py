@@ -3,8 +3,6 @@
 On Linux the engine owns the client sockets. Elsewhere it sits between the event loop's transport and the `Connection`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

@@ -3,8 +3,6 @@
 `bus_connection.py` decodes the messages of each connection, and `bus_logins.py` decides which connections count.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import logging

@@ -4,8 +4,6 @@ The state machine learns of a connection only once it is *admitted* (`bus_logins
 sent on it or taken from it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from typing import TYPE_CHECKING

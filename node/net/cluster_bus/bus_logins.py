@@ -7,8 +7,6 @@ can be upgraded, or get its first password, one node at a time. A new node has n
 A revoked password is treated likewise: the links that have used it are closed once no member depends on it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 

@@ -1,7 +1,5 @@
 """Warn about, or refuse, a cluster bus without TLS or a password, which any host that reaches its port can join."""
 
-from __future__ import annotations
-
 from hashslot.node.base.logs import log
 from hashslot.node.net.transport.sockets import is_loopback
 from hashslot.node.settings.config import Config

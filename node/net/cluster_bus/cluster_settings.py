@@ -1,7 +1,5 @@
 """The settings that the cluster state machine takes from the node's configuration. No I/O."""
 
-from __future__ import annotations
-
 from hashslot.cluster.settings import MachineSettings
 from hashslot.gossip.fields import clean_nodename
 from hashslot.node.net.transport.transports import get_bus_port

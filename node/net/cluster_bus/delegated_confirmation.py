@@ -5,8 +5,6 @@ the state machine or that record has the unconfirmed writes, never both. Only th
 gets the writes back when a replica is late, when a reply has to wait for anything, and when the cluster stops being idle.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """The state of a running node that its cluster state machine depends on. Performs I/O: the clocks."""
 
-from __future__ import annotations
-
 from hashslot.cluster.failover.failover_state import ReplicationLinkState
 from hashslot.node.net.clock import get_wall_clock_offset_ms
 from hashslot.node.replication.state import Replication

@@ -1,7 +1,5 @@
 """Look up the hostnames of unreachable cluster members, for `gossip/hostnames.py`. Performs I/O: DNS."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 

@@ -1,7 +1,5 @@
 """Holds back a connection's input, for the faults `slow` and `lag` (`node/rehearse/fault_injection.py`). I/O: timers."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import deque

@@ -4,8 +4,6 @@ Neither side notices: the node keeps each client, with its subscriptions and blo
 duplicate of each socket stays open, so that the client does not even notice if the node closes the connection.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import struct

@@ -4,8 +4,6 @@ A real network neither delivers output across a partition, nor lets a disconnect
 it. The sockets of a test server do both, because its faults are only simulated.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any, cast

@@ -1,7 +1,5 @@
 """Sends a client's reply in small pieces, as a congested network does (REHEARSE ANSWER ... TRICKLE). I/O: timers."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from functools import partial

@@ -4,8 +4,6 @@ A connection carries one `MigrateBatch` at a time. It writes no faster than the 
 loop while it writes a large value.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 They speak Valkey's protocol. The state machine in `cluster/resharding/migration.py` decides what the messages mean.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Callable, Sequence

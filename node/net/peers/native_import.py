@@ -1,7 +1,5 @@
 """Let the native engine apply the commands of an incoming slot migration."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hashslot.node.native.core import ReplicationApplier, split_request

@@ -4,8 +4,6 @@ They are authenticated and encrypted like the links of slot migrations. A connec
 query delays no other, and closing the connection cancels the request. `queries/lanes.py` limits the concurrent requests.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import nullcontext

@@ -9,8 +9,6 @@ the rest. So after a stall, the replica reads what has piled up before it sends 
 reveals a stall. The native reader needs none, because it can ask the kernel for the age of its input.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING

@@ -5,8 +5,6 @@ counts, such as the last writes of a killed primary or the end of a full sync. T
 descriptor of their socket, and drain it before they are abandoned.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 

@@ -6,8 +6,6 @@ could reach it again. Windows therefore gets an accept loop that survives errors
 there, because it is limited to 512 sockets.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import socket

@@ -4,8 +4,6 @@ On CPython 3.14, OpenSSL's own function is called through ctypes. In that versio
 `SSLContext` after the object header is its `SSL_CTX *`. Performs I/O: looks the function up in the loaded `_ssl` module.
 """
 
-from __future__ import annotations
-
 import _ssl
 import ssl
 import sys
@@ -42,7 +40,7 @@ def _find_openssl_function() -> Callable[[int, bytes], int] | None:
         import ctypes
 
         function = ctypes.CDLL(_ssl.__file__).SSL_CTX_set_ciphersuites
-    except (ImportError, AttributeError, OSError):
+    except ImportError, AttributeError, OSError:
         return None
     function.argtypes = [ctypes.c_void_p, ctypes.c_char_p]
     return lambda address, text: function(ctypes.c_void_p.from_address(address + object.__basicsize__), text)

@@ -4,8 +4,6 @@ The event loop's own TLS support is not used, because nodes need two guarantees 
 time, and every byte that arrived on a broken connection can still be read (`peers/unread.py`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

@@ -4,8 +4,6 @@ A peer occupies a connection until its handshake completes, and may never comple
 the connections that `maxclients` leaves, the oldest one is aborted.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Protocol

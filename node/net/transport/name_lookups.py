@@ -4,8 +4,6 @@ A lookup cannot be cancelled, and the event loops run theirs in a small pool of 
 dead node would fill that pool, and keep healthy nodes unreachable. So each name has at most one lookup, in its own thread.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Callable
@@ -61,7 +59,7 @@ def _is_ip_address(host: str) -> bool:
     """Return whether `host` is an IPv4 address, or an IPv6 address with or without a zone."""
     try:
         socket.inet_pton(socket.AF_INET6 if ":" in host else socket.AF_INET, host.partition("%")[0])
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     return True
 

@@ -3,8 +3,6 @@
 A node opens its client ports with this module before it imports asyncio, so the module must import little.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import socket
@@ -261,6 +259,6 @@ def raise_open_files_limit(clients_max: int) -> int:
         try:
             resource.setrlimit(resource.RLIMIT_NOFILE, (attempt, hard))
             soft = attempt
-        except (ValueError, OSError):  # macOS reports no hard limit, but has one.
+        except ValueError, OSError:  # macOS reports no hard limit, but has one.
             attempt -= attempt // 16 + 1
     return clients_max if soft < 0 else min(clients_max, soft - RESERVED_FDS)

@@ -4,8 +4,6 @@ An unusable configuration is rejected when it is set, not when a peer connects. 
 itself, so that OpenSSL checks the certificate, key, validity dates, protocols and ciphers together.
 """
 
-from __future__ import annotations
-
 import re
 import ssl
 import time
@@ -184,7 +182,7 @@ def _load_pem_file(name: str, path: str, load: Callable[[str], object]) -> None:
     _read_setting_file(name, path)
     try:
         load(path)
-    except (ssl.SSLError, OSError):
+    except ssl.SSLError, OSError:
         raise TlsError(f"{name} {path} cannot be read: it is not a valid PEM file for this setting") from None
 
 

@@ -6,8 +6,6 @@ its timeout and socket options, handle EOF, and honour injected partitions.
 `tls.py` and `encryption.py` are imported only when TLS is used, because a plain-text node does not need them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The registry of value types that can be saved and loaded. To add one, write a module here and list it in ENCODINGS."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hashslot.node.binary.primitives import encode_length

@@ -4,8 +4,6 @@ The layout is the element count, the last insert index if there was an insert, a
 value is an integer, a double, a short string or a general string, as Redis stores it in memory.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from itertools import islice

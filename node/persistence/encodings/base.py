@@ -1,7 +1,5 @@
 """The interface between the RDB codec and the encoding of each value type."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import islice
 from typing import TYPE_CHECKING, Any

@@ -4,8 +4,6 @@ RedisBloom's layout is the item count, layer count, options and expansion, then 
 legacy layout is the header that BF.SCANDUMP returns, then the bits of each layer.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from hashslot.node.binary.errors import RdbError
@@ -68,7 +66,7 @@ def _from_parts(reader: PartReader) -> Bloom:
             layers.append(restore_layer(capacity, reader.read_integer(0, _SIZE_MAX), error_rate, size, hashes))
             layers[-1].bits = bits
         return Bloom.from_parameters(options, expansion, layers)
-    except (BadDump, FilterTooLarge):
+    except BadDump, FilterTooLarge:
         raise RdbError("invalid Bloom filter, or one from RedisBloom before 2.2") from None
 
 
@@ -89,7 +87,7 @@ def _from_legacy_parts(reader: PartReader) -> Bloom:
     """
     try:
         value = Bloom.from_header(reader.read_string(), empty=False)
-    except (BadDump, FilterTooLarge):
+    except BadDump, FilterTooLarge:
         raise RdbError("invalid Bloom filter header") from None
     for layer in value.layers:
         layer.bits = reader.read_split_buffer(layer.size // 8)

@@ -4,8 +4,6 @@ Redis 8.10 writes a shared string once, under tag 6, and afterwards refers to it
 of a document says which string table it uses: its own, or that of the whole RDB file.
 """
 
-from __future__ import annotations
-
 import math
 import struct
 from collections.abc import Callable

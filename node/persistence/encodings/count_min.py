@@ -3,8 +3,6 @@
 The counters are one string in RedisBloom's layout, and several in the legacy layout.
 """
 
-from __future__ import annotations
-
 from array import array
 from itertools import chain
 

@@ -4,8 +4,6 @@ RedisBloom's layout is the filter's parameters, then each layer's bucket count a
 header that CF.SCANDUMP returns, then the buckets of each layer.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from hashslot.node.binary.errors import RdbError
@@ -49,7 +47,7 @@ def _from_parts(reader: PartReader) -> Cuckoo:
         layers.append(reader.read_buffer(reader.read_integer(1, _NUMBER_MAX) * bucket_size))
     try:
         value = Cuckoo.from_parameters(bucket_size, max_iterations, expansion, items, deleted, list(map(len, layers)))
-    except (BadDump, FilterTooLarge):
+    except BadDump, FilterTooLarge:
         raise RdbError("invalid cuckoo filter") from None
     value.layers = layers
     return value
@@ -72,7 +70,7 @@ def _from_legacy_parts(reader: PartReader) -> Cuckoo:
     """
     try:
         value, sizes = Cuckoo.from_header(reader.read_string())
-    except (BadDump, FilterTooLarge):
+    except BadDump, FilterTooLarge:
         raise RdbError("invalid cuckoo filter header") from None
     value.layers = [reader.read_split_buffer(size) for size in sizes]
     return value

@@ -6,8 +6,6 @@ node does. Also read are types 22 and 23 of the Redis 7.4 release candidates (th
 32 of Redis 8.10, whose field names are in a template that is stored with the hash or once per file.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import chain
 

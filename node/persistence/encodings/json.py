@@ -6,8 +6,6 @@ strings if that is not 0. In versions 4 (Redis 8.8) and 5 the string is binary: 
 1, is a tree, and is rejected like the values of unknown modules.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 from typing import Any

@@ -3,8 +3,6 @@
 A list that is a single listpack is written as a quicklist of one node, as in Redis 7.2.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 from hashslot.node.binary import listpack, ziplist

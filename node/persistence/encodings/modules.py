@@ -6,8 +6,6 @@ framing is Redis's (`rdb.c`, `module.c`) and the sequences are RedisBloom's, so 
 Legacy values use hash functions that RedisBloom lacks, and keep the layout in which they were first saved.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Iterable, Iterator
 from dataclasses import dataclass
 from struct import Struct

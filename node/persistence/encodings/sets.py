@@ -4,8 +4,6 @@ A set is written in the encoding that it has in memory, except that RDB version 
 gets a table.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Callable, Iterator
 

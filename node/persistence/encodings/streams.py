@@ -9,8 +9,6 @@ only if that data would be lost. For readers of Redis 7.2's format or older, a r
 a consumer with an empty name and delivery time 0, so that XAUTOCLAIM finds it. Loading converts it back.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import chain

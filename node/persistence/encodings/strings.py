@@ -3,8 +3,6 @@
 Long strings are read, compressed and written in chunks.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 

@@ -3,8 +3,6 @@
 The parts are the number of entries, and then each one's string, score and payload. Strings and payloads have an extra byte.
 """
 
-from __future__ import annotations
-
 import math
 import sys
 from collections.abc import Iterator

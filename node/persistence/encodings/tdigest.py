@@ -8,8 +8,6 @@ The legacy layout is the compression, number of compressions, minimum and maximu
 centroids, each as a count, the means (8 bytes each) and the weights (8 bytes each).
 """
 
-from __future__ import annotations
-
 import math
 import sys
 from array import array

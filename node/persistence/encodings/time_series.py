@@ -4,8 +4,6 @@ The parts are the key, the options, the last sample, the source key, the labels,
 chunks. A compressed chunk has the bits that it has in memory. An uncompressed one is pairs of a timestamp and a double.
 """
 
-from __future__ import annotations
-
 import math
 import sys
 from array import array

@@ -6,8 +6,6 @@ random generator's state there. The legacy layout is the same four numbers, the 
 counts, and the top items with their counts.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Iterator
 from copy import copy

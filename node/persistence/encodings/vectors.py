@@ -4,8 +4,6 @@ An element is its name, its attributes (if any element has some), its vector, an
 layer, its links in each layer, and the vector's norm. Every link must be listed from both ends.
 """
 
-from __future__ import annotations
-
 import marshal
 from collections.abc import Iterator
 from struct import Struct

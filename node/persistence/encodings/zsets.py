@@ -4,8 +4,6 @@ A listpack holds members and scores in order, with scores as integers or strings
 score down, as Redis does, which makes it cheap for Redis to load.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from itertools import chain
 from struct import Struct

@@ -4,8 +4,6 @@ A cursor holds finished rows, so later writes and migrations cannot affect it. I
 that JavaScript can hold it.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import TYPE_CHECKING
 

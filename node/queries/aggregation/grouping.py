@@ -3,8 +3,6 @@
 Each row only appends its inputs to its group's lists, in loops that run in C. The reducers process those lists in bulk.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict, deque
 from collections.abc import Generator, Iterator, Mapping, Sequence

@@ -4,8 +4,6 @@ The order is total, so that it cannot depend on how rows are divided among shard
 As in Redis, SORTBY takes NULL for the least value, and puts missing values last in either direction.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Iterable, Iterator
 from itertools import islice

@@ -1,7 +1,5 @@
 """Run a plan on all shards. Fields that no step reads are loaded last, for the rows that LIMIT has kept. No I/O."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from hashslot.node.protocol.steps import Steps

@@ -4,8 +4,6 @@ Rows travel in batches, one list per property. Each step is a generator that tur
 passes on the points at which the query may be suspended.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Generator, Iterable, Iterator, Sequence
 from contextlib import closing

@@ -3,8 +3,6 @@
 A plan is sent to the shards, so it consists of `Struct`s and holds expressions as text.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 
 from msgspec import Struct

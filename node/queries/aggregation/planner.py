@@ -7,8 +7,6 @@ From dialect 3 on, steps read the first value that a JSON path matches, but the 
 passes through the steps as a second property.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ A reducer's state is a list that can be sent to another node. The result depends
 which they or the states are combined: sums are exact, and samples are chosen by a hash of the row's rank.
 """
 
-from __future__ import annotations
-
 import math
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -44,7 +42,7 @@ def _sum_exactly(numbers: list[float]) -> list[float]:
                 return [part]
             parts.append(part)
             terms.append(-part)
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         return [sum(numbers)]
     return parts
 

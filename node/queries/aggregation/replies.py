@@ -1,7 +1,5 @@
 """The finished rows of an aggregation, and the replies that are made of them. No I/O."""
 
-from __future__ import annotations
-
 from collections import deque
 from contextlib import nullcontext
 from typing import Any

@@ -1,7 +1,5 @@
 """Parse the arguments of FT.AGGREGATE. No I/O."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from hashslot.node.protocol.errors import CommandError

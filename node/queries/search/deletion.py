@@ -1,7 +1,5 @@
 """Delete the documents of an index, for FT.DROPINDEX DD. The replicas and the AOF get plain deletions. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, ClassVar
 

@@ -4,8 +4,6 @@ The second phase is the same query with INKEYS, so it follows slots that have mo
 document has left its place between the phases, both are repeated. After `ATTEMPTS`, the query runs in one phase.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from hashslot.node.queries.search.selection import PreparedQuery

@@ -4,8 +4,6 @@ The index does not know how large a document is, because measuring it would slow
 be too large is abandoned, and repeated in smaller ones.
 """
 
-from __future__ import annotations
-
 STEP_BYTES = 256 << 10
 
 

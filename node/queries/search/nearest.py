@@ -1,7 +1,5 @@
 """Find the matches of one shard that are nearest to the vector of a KNN clause, in slices. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Protocol
 

@@ -1,7 +1,5 @@
 """FT.INFO and FT.TAGVALS, which report on an index across all shards. No I/O."""
 
-from __future__ import annotations
-
 from typing import Any, ClassVar
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Keep the first rows of a query in their order, in slices. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from heapq import merge
 from itertools import islice

@@ -1,7 +1,5 @@
 """FT.SEARCH: each shard finds its best documents, and the coordinator merges them. See also `late_loading.py`. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import chain
 from operator import attrgetter

@@ -5,8 +5,6 @@ while it exists, so one that does not change during a query is seen exactly once
 suspended are evaluated again if the index has changed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, ClassVar
 

@@ -10,8 +10,6 @@ floats, as in RedisJSON. Input may nest 128 levels deep, which is RedisJSON's li
 which orjson can still serialize.
 """
 
-from __future__ import annotations
-
 import math
 import operator
 import re
@@ -443,7 +441,7 @@ def _raise_to_power(base: int | float, exponent: int | float) -> int | float:
         return int(base ** min(exponent, 64 + exponent % 2))  # Beyond that, only the results for -1, 0 and 1 fit.
     try:
         return math.pow(base, exponent)
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         return math.nan
 
 

@@ -1,7 +1,5 @@
 """The FPHA option of JSON.SET: rounds arrays of numbers to a narrower floating-point type."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from struct import pack, unpack

@@ -11,8 +11,6 @@ Each step of a path is applied to all matches so far. This gives RedisJSON's res
 neither a long path nor a deep document can exhaust the stack. `VISITS_MAX` bounds the work of one evaluation.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from functools import lru_cache, partial

@@ -9,8 +9,6 @@
 Spaces are allowed between any two tokens.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any, NoReturn
 

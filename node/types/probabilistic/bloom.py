@@ -9,8 +9,6 @@ A `legacy` filter was created by a hashslot version that did not match RedisBloo
 a growing step between bit positions.
 """
 
-from __future__ import annotations
-
 import math
 import sys
 from collections.abc import Iterator

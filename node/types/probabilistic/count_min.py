@@ -6,8 +6,6 @@ RedisBloom, so servers with that module can read these sketches. A `legacy` sket
 that used a different hash function.
 """
 
-from __future__ import annotations
-
 import math
 import sys
 from array import array

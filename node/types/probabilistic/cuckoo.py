@@ -7,8 +7,6 @@ with that module can read these filters. A `legacy` filter was created by a hash
 function.
 """
 
-from __future__ import annotations
-
 from struct import Struct, error
 
 from hashslot.node.native.boundary import shared_constant

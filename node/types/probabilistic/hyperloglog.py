@@ -14,8 +14,6 @@ The opcode boundaries depend on the order of updates, so `SparseWriter` follows 
 The native engine has C forms of the functions that the commands keep busy (`native/algorithms/probabilistic.pxi`).
 """
 
-from __future__ import annotations
-
 import math
 import re
 from binascii import a2b_base64, b2a_base64

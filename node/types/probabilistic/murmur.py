@@ -4,8 +4,6 @@ They must be the same on every node, because filters are replicated as raw bits,
 uses. The native engine has C versions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from hashlib import blake2b
 from struct import Struct, unpack_from

@@ -9,8 +9,6 @@ Reads do not change any state that is saved or copied: they merge the buffer int
 therefore merges at the same points in its history as its primary, even though it serves different reads.
 """
 
-from __future__ import annotations
-
 import math
 from array import array
 from bisect import bisect_left, bisect_right

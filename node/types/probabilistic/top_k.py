@@ -11,8 +11,6 @@ the heap of top items, which decides among items of equal count. A `legacy` sket
 used a different hash function and did not store that layout, so its ties are decided by name.
 """
 
-from __future__ import annotations
-
 import math
 from array import array
 from collections.abc import Iterable

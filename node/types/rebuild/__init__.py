@@ -4,8 +4,6 @@ They are for targets that cannot take a value's RDB encoding in chunks, and for 
 function is the `rebuild` of a `ValueType`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

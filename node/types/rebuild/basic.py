@@ -1,7 +1,5 @@
 """The commands that rebuild strings, lists, sets, sorted sets, hashes and arrays."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 

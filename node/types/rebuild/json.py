@@ -5,8 +5,6 @@ members at a time. Large or deep children are filled in the same way through the
 `null` (in RFC 7396 it deletes the member), so members that contain one are set individually.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from hashslot.node.types import sizes

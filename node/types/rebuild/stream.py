@@ -6,8 +6,6 @@ stream keeps them, because it is sent as one RESTORE.
 XCLAIM ignores an entry that does not exist. So each deleted entry that is still pending is added, claimed and deleted again.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator
 from heapq import merge

@@ -4,8 +4,6 @@ TS.MADD would not do: it would apply the series' rules a second time, and no com
 RESTORE creates the series with its options, its rules and its last chunk, and TS._INSERTCHUNKS adds the earlier chunks.
 """
 
-from __future__ import annotations
-
 from hashslot.node.types import sizes
 from hashslot.node.types.rebuild import COMMAND_ELEMENTS, Commands, Recipient, rebuild_from_dump
 from hashslot.node.types.series.sample_chunks import Chunk, count_samples

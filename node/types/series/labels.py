@@ -5,8 +5,6 @@ its database holds under their own names. So nothing that removes or moves keys,
 slot migration, has to update the index, and none of them leaves the fast path for it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 from weakref import ref

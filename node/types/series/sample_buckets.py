@@ -1,7 +1,5 @@
 """Aggregate the samples of a time series by time bucket, for range queries and compaction rules."""
 
-from __future__ import annotations
-
 import math
 from array import array
 from bisect import bisect_left

@@ -5,8 +5,6 @@ Each sample after the first adds the change in the interval between timestamps, 
 one. A regular series of equal values takes two bits per sample. `native/algorithms/samples.c` has the same functions.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Callable
 from struct import Struct

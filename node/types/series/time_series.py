@@ -1,7 +1,5 @@
 """Time series: samples in ascending order of their timestamps, with labels, a retention period and compaction rules."""
 
-from __future__ import annotations
-
 import copy
 from array import array
 from bisect import bisect_left, bisect_right

@@ -3,8 +3,6 @@
 See https://redis.io/docs/data-types/streams/#entry-ids. The parsing quirks are those of Redis's `string2ull`.
 """
 
-from __future__ import annotations
-
 import re
 
 from hashslot.node.binary.stream_nodes import MS_SHIFT, SEQUENCE_MASK

@@ -1,7 +1,5 @@
 """The pending entries lists of the native engine. Most of their methods are in `node/native/store/pending_table.pxi`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 

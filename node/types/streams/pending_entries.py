@@ -1,7 +1,5 @@
 """The pending entries list (PEL) of a stream's consumer group or consumer. The native engine has its own class for it."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Iterator
 from itertools import batched, filterfalse, islice

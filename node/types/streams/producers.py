@@ -5,8 +5,6 @@ derives from the fields. It is remembered for `duration_s` seconds after the tim
 among its producer's most recent `messages_max` messages.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Sequence
 

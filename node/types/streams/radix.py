@@ -6,8 +6,6 @@ unless it directly follows another branch. The count therefore depends only on a
 takes O(1).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import pairwise
 

@@ -1,7 +1,5 @@
 """The field expiry times of a large hash on the Python engine."""
 
-from __future__ import annotations
-
 from heapq import heapify, heappop, heappush
 from sys import getsizeof
 

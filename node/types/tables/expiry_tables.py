@@ -3,8 +3,6 @@
 A field is a member whose score is its expiry time. Its payload is the same time as an integer, which is exact.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, MutableMapping
 from struct import Struct
 from typing import Any

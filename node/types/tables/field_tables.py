@@ -4,8 +4,6 @@ A native table takes a quarter of the memory and is accessible from C. It is ord
 sampling and cursor scans directly.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import batched
 from typing import TYPE_CHECKING, Any

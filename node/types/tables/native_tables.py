@@ -3,8 +3,6 @@
 No member is a Python object.
 """
 
-from __future__ import annotations
-
 from collections.abc import ItemsView, Iterator, Mapping
 
 from hashslot.node.native.core import ZsetTable, ZsetTableSnapshot

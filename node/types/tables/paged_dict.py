@@ -3,8 +3,6 @@
 A copy shares its pages with the original, and each side copies a page before it first modifies it.
 """
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections.abc import Iterable, Iterator, MutableMapping
 from itertools import chain

@@ -3,8 +3,6 @@
 The native table (`native_tables.py`) takes less than half of the memory, is accessible from C, and grows without pauses.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Callable, Iterable, Mapping
 from typing import Protocol

@@ -6,8 +6,6 @@ last entry of each block finds the right block. A Fenwick tree over the block si
 it. The tree is built on demand, and is discarded when a block is split or joined, about once per hundred changes.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable

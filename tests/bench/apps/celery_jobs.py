@@ -1,7 +1,5 @@
 """Celery, with the server as broker and result backend: a producer sends tasks to a worker and collects their results."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """Dramatiq: a producer sends messages one at a time while a worker with the default eight threads processes them."""
 
-from __future__ import annotations
-
 import queue
 
 import dramatiq

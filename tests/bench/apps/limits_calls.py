@@ -1,7 +1,5 @@
 """limits: one call at a time, for one of 200 users, with each of the three strategies in turn."""
 
-from __future__ import annotations
-
 from limits import parse, storage, strategies
 from rounds import CLUSTERED, URL, serve_rounds
 

@@ -4,8 +4,6 @@ A program is started as `python PROGRAM URL [cluster]`. For each number on its s
 jobs or calls, checks their results, and prints "done".
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable

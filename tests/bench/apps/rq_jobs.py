@@ -1,7 +1,5 @@
 """RQ: a producer enqueues jobs one at a time, and then the default, forking worker empties the queue."""
 
-from __future__ import annotations
-
 from redis import Redis
 from rounds import PAYLOAD, URL, serve_rounds
 from rq import Queue, Worker

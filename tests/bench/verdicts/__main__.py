@@ -4,8 +4,6 @@ By default, each bug meets each host and each client, and each host meets each c
 The exit status is 1 if a cell got no verdict.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import shlex

@@ -1,7 +1,5 @@
 """The benchmark's cells, and the ways to select them. No I/O."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Sequence
 from itertools import product

@@ -1,7 +1,5 @@
 """The kinds of redis-py client, and the code that creates each."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from itertools import product
 

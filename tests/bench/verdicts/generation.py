@@ -4,8 +4,6 @@ The exploration identifies a finding by its source line, or else by its key. Cel
 cannot count for another.
 """
 
-from __future__ import annotations
-
 import ast
 import shutil
 from collections.abc import Sequence

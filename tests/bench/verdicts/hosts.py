@@ -1,7 +1,5 @@
 """The ways in which a test reaches an application. In the templates, `$function` is the application's function."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 FRAMEWORKS = ("django==6.1.4", "fastapi==0.171.0", "httpx==0.29.0")

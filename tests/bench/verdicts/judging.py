@@ -1,7 +1,5 @@
 """Turns the records of a cell's test into a verdict, and verdicts into a table. No I/O."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Runs the gate on cells, in as few pytest sessions as their servers and packages allow."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

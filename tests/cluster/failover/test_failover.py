@@ -1,7 +1,5 @@
 """The election rules: who gets a vote, which votes count, when a replica requests them, and CLUSTER FAILOVER."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 

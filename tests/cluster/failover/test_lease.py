@@ -1,7 +1,5 @@
 """The lease in the state machine: which answers renew it, and revalidation after a suspension."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """The second round of pings with which a restarted primary revalidates its slots."""
 
-from __future__ import annotations
-
 from random import Random
 
 from msgspec.structs import replace

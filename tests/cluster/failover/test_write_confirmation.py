@@ -1,7 +1,5 @@
 """Write confirmation in the state machine: what confirms writes, which nodes are asked and when, and when it is skipped."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

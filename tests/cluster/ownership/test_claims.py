@@ -1,7 +1,5 @@
 """Slot claims and UPDATE messages: a config epoch decides only between equal handover numbers, or within a shard."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.cluster.events import Persist, SendMessage, SlotsLost

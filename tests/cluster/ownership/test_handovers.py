@@ -1,7 +1,5 @@
 """Handovers on one state machine: when the source commits one, what its replicas save, and how records spread."""
 
-from __future__ import annotations
-
 import cProfile
 
 import pytest

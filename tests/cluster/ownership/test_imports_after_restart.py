@@ -1,7 +1,5 @@
 """The replica of a target without slots, whose primary has restarted empty during an atomic migration."""
 
-from __future__ import annotations
-
 from hashslot.cluster.failover.restarts import max_wait_ms
 from hashslot.cluster.slotmap import SlotGrant, name_migration
 from tests.support.checked_world import CheckedWorld

@@ -1,7 +1,5 @@
 """The table of handover numbers and its digest, compared with a plain list of one entry for each slot."""
 
-from __future__ import annotations
-
 from itertools import groupby
 from random import Random
 

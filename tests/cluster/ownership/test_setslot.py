@@ -1,7 +1,5 @@
 """CLUSTER SETSLOT on one state machine: each row of the table in docs/internals/ownership.md, and moves with Redis nodes."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

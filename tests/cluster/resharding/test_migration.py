@@ -1,7 +1,5 @@
 """The atomic slot migration state machines: every stage of the source and the target, and every way a job can end."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

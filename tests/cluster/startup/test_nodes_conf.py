@@ -1,7 +1,5 @@
 """Formatting and parsing nodes.conf: round trips, files from Redis and Valkey, and errors for damaged files."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import pytest

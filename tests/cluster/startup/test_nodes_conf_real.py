@@ -1,7 +1,5 @@
 """Redis and Valkey start on a nodes.conf written by hashslot, and hashslot parses what they write back."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Starts docker-compose.yml with either compose program, through testcontainers."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

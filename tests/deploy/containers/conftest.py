@@ -1,7 +1,5 @@
 """Session fixtures for the container tests: a Docker engine and the hashslot image."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from io import BytesIO
 

@@ -1,7 +1,5 @@
 """The preparation of cgroup v2 for a nested Docker engine, on a directory that follows the kernel's rules."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 

@@ -4,8 +4,6 @@ Runs with both `docker compose` (v2) and docker-compose 1.29. A missing tool ski
 or fails them in CI.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """The manual's commands change the Compose cluster while applications write, on the host and in a container."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -5,8 +5,6 @@ containers with the command and environment of its Compose file. The keys `old:0
 node-3 replaced node-0 with CLUSTER FAILOVER, and the containers were stopped. That release wrote no AOF.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import tarfile

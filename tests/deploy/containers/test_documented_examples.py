@@ -1,7 +1,5 @@
 """Runs the examples of docs/containers.md, unchanged, on the image that its build command produces."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """The image's tags and the versions of what it contains."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 

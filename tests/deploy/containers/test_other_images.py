@@ -1,7 +1,5 @@
 """Compose files that were written for other images, with only their `image:` lines changed."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -3,8 +3,6 @@
 It listens on the sandbox's loopback interface, so a caller must have entered the sandbox's network.
 """
 
-from __future__ import annotations
-
 import secrets
 import subprocess
 from typing import Any

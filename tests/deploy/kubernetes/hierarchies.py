@@ -1,7 +1,5 @@
 """The mounted cgroup hierarchies: one for each group of controllers with cgroup v1, and a single one with cgroup v2."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Reads the settings of the host that a kubelet, kube-proxy or containerd would change if it could."""
 
-from __future__ import annotations
-
 import os
 import re
 import stat

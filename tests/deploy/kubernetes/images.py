@@ -1,7 +1,5 @@
 """Builds the images of the pods with Docker, because the sandbox can reach no registry."""
 
-from __future__ import annotations
-
 import io
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The cluster's one machine: a kubelet with containerd, kube-proxy, CoreDNS, a routed pod network and local volumes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Watches the pods of the StatefulSet, starts clients beside them, and causes faults."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Locates the programs of a Kubernetes cluster."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -4,8 +4,6 @@ In the sandbox, /sys and /proc/sys are read-only, except for its own cgroups and
 /var/log are its own. It guards against the ordinary work of these programs, and is no security boundary.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

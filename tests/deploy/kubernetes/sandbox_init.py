@@ -3,8 +3,6 @@
 Only `supervisor.py` runs this, with the directory for the sandbox's files and the cgroup hierarchies as arguments.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -7,8 +7,6 @@ outside, and then removes the cgroups and the directory FILES.
 Once the sandbox is ready, this prints one line of JSON with the ID of its first process and with its cgroups.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -3,8 +3,6 @@
 The tests share one deployment, and each leaves it healthy. They run the commands of docs/kubernetes.md.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """A sandbox leaves no process, cgroup or file behind, however the tests end."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

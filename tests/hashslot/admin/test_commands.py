@@ -3,8 +3,6 @@
 Every test starts with a healthy cluster and must leave it healthy, with all keys intact.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import signal

@@ -1,7 +1,5 @@
 """`check` reports discarded keys, and the `*-discarded` commands list, restore and delete them, on real processes."""
 
-from __future__ import annotations
-
 import json
 import time
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """`hashslot cluster rebalance --by` on real hashslot, Redis and Valkey clusters, and admin commands beside a hung node."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import signal

@@ -1,7 +1,5 @@
 """`hashslot cluster` with the availability zones that hashslot and Valkey nodes report."""
 
-from __future__ import annotations
-
 import json
 from contextlib import ExitStack
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A valid value other than the default for every setting."""
 
-from __future__ import annotations
-
 import random
 from contextlib import suppress
 

@@ -4,8 +4,6 @@ A step either is refused and leaves the cluster as it was, or ends with all keys
 logins, and a client that works.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager

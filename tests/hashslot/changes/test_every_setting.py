@@ -7,8 +7,6 @@ A restart takes seconds, so ordinary settings share one, in every state. Each de
 state or a few. With HASHSLOT_SETTINGS_BISECT=1, a run that fails is repeated with fewer settings, to name the cause.
 """
 
-from __future__ import annotations
-
 import os
 import random
 from typing import NamedTuple

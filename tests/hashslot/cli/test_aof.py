@@ -1,7 +1,5 @@
 """`hashslot aof check`: its reports, what --fix truncates, and what it leaves alone."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """No command shows a password in its output, its files or the process list, however the password is spelled."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """`hashslot rdb`: valid and damaged files of every kind, with text and JSON output."""
 
-from __future__ import annotations
-
 import bz2
 import gzip
 import json

@@ -1,7 +1,5 @@
 """`hashslot-server`, started as the tools that expect redis-server start it."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """`hashslot up` from the user's side: its output, its errors, how it stops, and the files that it leaves."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

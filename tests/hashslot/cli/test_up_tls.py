@@ -1,7 +1,5 @@
 """`hashslot up --tls`: the printed client commands work, and so does a restart."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """The tools verify a node's certificate as far as `TlsOptions` requests, before they send it a password."""
 
-from __future__ import annotations
-
 import ssl
 from contextlib import nullcontext
 

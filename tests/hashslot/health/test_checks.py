@@ -1,7 +1,5 @@
 """The problems that are found in an observed cluster."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

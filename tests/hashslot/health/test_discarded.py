@@ -1,7 +1,5 @@
 """The order in which discarded sets are restored."""
 
-from __future__ import annotations
-
 from hashslot.cluster.discarded_keys import DiscardedSet
 from hashslot.health.discarded import StoredSet, sort_for_restore
 from tests.support.fakes.machines import ME

@@ -1,7 +1,5 @@
 """Parsing CLUSTER NODES, and finding a node in the observed cluster."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.formats.host_port import HostPort

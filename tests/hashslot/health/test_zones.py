@@ -1,7 +1,5 @@
 """Replica placement and warnings for clusters with availability zones."""
 
-from __future__ import annotations
-
 from itertools import permutations
 
 import pytest

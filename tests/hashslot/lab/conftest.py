@@ -1,7 +1,5 @@
 """The browser in which the lab's page is tested."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Starts labs, opens their pages, and checks what must hold on every page. Performs I/O."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

@@ -1,7 +1,5 @@
 """Samples of a cluster's state, as the lab's monitor would collect them."""
 
-from __future__ import annotations
-
 from hashslot.health.observed import parse_nodes_reply
 from hashslot.lab.samples import (
     ClusterInfoSample,

@@ -1,7 +1,5 @@
 """The lab's experiments, clicked in Chromium on real nodes, in the light and the dark theme."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """A recording gives the same frames however an editor has saved it, or an error with the line and the cause."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

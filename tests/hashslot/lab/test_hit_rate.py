@@ -1,7 +1,5 @@
 """The lab's hit rate and evictions: counting them, filling on a miss, and not mistaking an eviction for a lost write."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from typing import Any

@@ -1,7 +1,5 @@
 """End-to-end tests of the lab with real nodes and a real browser. Requires Chromium."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import re

@@ -1,7 +1,5 @@
 """The load generator: parsing load descriptions, sampling requests and following redirects."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

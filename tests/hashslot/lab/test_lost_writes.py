@@ -1,7 +1,5 @@
 """The lab's count of lost writes, against a fake shard that can lose its latest appends."""
 
-from __future__ import annotations
-
 import asyncio
 
 from hashslot.client.options import ConnectOptions

@@ -1,7 +1,5 @@
 """Which commands the lab's monitor sends to nodes, and how often. The nodes are fakes."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

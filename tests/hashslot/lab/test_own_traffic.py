@@ -1,7 +1,5 @@
 """A lab with zones that replays a log, driven through the page's HTTP requests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path

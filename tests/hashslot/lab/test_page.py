@@ -1,7 +1,5 @@
 """The lab's page in Chromium, fed with frames that need no running nodes."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager

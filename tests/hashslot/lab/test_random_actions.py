@@ -3,8 +3,6 @@
 LAB_SEED and LAB_STEPS choose another sequence.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import re

@@ -1,7 +1,5 @@
 """The lab's timeline events and metrics, derived from hand-written samples without running nodes."""
 
-from __future__ import annotations
-
 import base64
 import io
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Access control and frame streaming in the lab's HTTP server, without a cluster."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import socket

@@ -1,7 +1,5 @@
 """Local ports: the error for a port in use, and reserving free ports."""
 
-from __future__ import annotations
-
 import re
 import socket
 import sys

@@ -1,7 +1,5 @@
 """Run the watch policy on simulated time, against randomly drawn requests."""
 
-from __future__ import annotations
-
 from itertools import accumulate
 
 from hashslot.gossip.ids import NodeId

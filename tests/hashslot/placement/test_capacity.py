@@ -1,7 +1,5 @@
 """Whether the keys of planned moves fit below their targets' `maxmemory`."""
 
-from __future__ import annotations
-
 from hashslot.placement.capacity import NodeMemory, Overflow, find_overflows
 from hashslot.placement.moves import Move
 

@@ -1,7 +1,5 @@
 """Layouts for clusters with availability zones."""
 
-from __future__ import annotations
-
 from collections import Counter
 from itertools import product
 

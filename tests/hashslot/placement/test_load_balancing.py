@@ -1,7 +1,5 @@
 """Balancing by load without I/O: the planner, and the watch policy on simulated time."""
 
-from __future__ import annotations
-
 import itertools
 from random import Random
 

@@ -1,7 +1,5 @@
 """Whether slot statistics account for a node's load."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.placement.load_coverage import CommandTimes, find_unmeasured_node

@@ -1,7 +1,5 @@
 """The plans for slot moves, layouts and repairs."""
 
-from __future__ import annotations
-
 import itertools
 from collections import Counter
 

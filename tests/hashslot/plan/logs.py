@@ -1,7 +1,5 @@
 """Write made-up MONITOR logs."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 

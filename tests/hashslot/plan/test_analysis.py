@@ -1,7 +1,5 @@
 """What `plan` concludes from a workload: its problems, the tags that fix them, and the load of each shard."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from hashlib import sha1

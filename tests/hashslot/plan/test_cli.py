@@ -1,7 +1,5 @@
 """`hashslot plan`: its options, exit statuses, JSON and web page."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The example in docs/plan.md runs as printed, from a real server's MONITOR log to a replay in the lab."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

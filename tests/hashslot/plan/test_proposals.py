@@ -1,7 +1,5 @@
 """Proposals follow from the keys that must share a slot, and do what they claim when they are given as tags."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from random import Random
 

@@ -1,7 +1,5 @@
 """`plan` reads the logs and files that real servers write, and running servers and clusters."""
 
-from __future__ import annotations
-
 import gzip
 import itertools
 import json

@@ -1,7 +1,5 @@
 """A replay sends a log to a real cluster, counts what that rejects, and outlasts failovers and slot moves."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The reader detects each format, gives the same records however a file was saved, and names a line that it cannot read."""
 
-from __future__ import annotations
-
 import bz2
 import gzip
 import json

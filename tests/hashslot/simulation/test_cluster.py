@@ -1,7 +1,5 @@
 """The simulated cluster's zones, write latency, lagging replicas and partitions that include clients."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

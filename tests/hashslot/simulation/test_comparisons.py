@@ -1,7 +1,5 @@
 """The simulator compares like with like, shows what varies by chance, and takes the values that a notebook has."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

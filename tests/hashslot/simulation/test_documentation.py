@@ -1,7 +1,5 @@
 """The examples of the pages on the simulator run, and each plot equals the output of the command next to it."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 

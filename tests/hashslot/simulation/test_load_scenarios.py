@@ -1,7 +1,5 @@
 """The scenarios about load: key placement, hot keys, rebalancing and gossip traffic."""
 
-from __future__ import annotations
-
 import json
 import math
 from collections import Counter

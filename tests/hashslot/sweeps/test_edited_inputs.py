@@ -1,7 +1,5 @@
 """The simulator's input files give the same result however an editor has saved them, or an error with the cause."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

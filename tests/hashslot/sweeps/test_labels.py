@@ -1,7 +1,5 @@
 """A scenario receives a URL as it was given, and its results show it without the password."""
 
-from __future__ import annotations
-
 from hashslot import simulate
 from hashslot.sweeps.cli import parse_assignments
 

@@ -1,7 +1,5 @@
 """`hashslot simulate`: scenarios from every source, reproducible output, and helpful error messages."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """`hashslot.Cluster` from a user's program: what clients see during each failure, and that nothing is left behind."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Runs the commands and examples of the pages on testing unchanged."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

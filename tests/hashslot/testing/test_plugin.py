@@ -1,7 +1,5 @@
 """The pytest fixtures, each tested in a nested pytest run."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

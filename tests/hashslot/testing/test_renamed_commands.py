@@ -1,7 +1,5 @@
 """`rename-command` as a setting of the fixtures and of test clusters."""
 
-from __future__ import annotations
-
 import pytest
 import redis
 

@@ -1,7 +1,5 @@
 """ACL users on one in-process node: what each may do, and what happens to clients when that changes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -4,8 +4,6 @@ The requests come from each command's syntax, with repeated options and with arg
 Compiled handlers cannot be spied on, so each argument is made the name of an expired key, which any lookup deletes.
 """
 
-from __future__ import annotations
-
 import re
 from functools import cache
 from itertools import count

@@ -1,7 +1,5 @@
 """Only the content of the secret file logs in as the launcher, and no other login can read it."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.node.access.launcher_login import CONTROL_USER, is_launcher_login

@@ -1,7 +1,5 @@
 """The example in docs/security.md produces the output shown there."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from pathlib import Path

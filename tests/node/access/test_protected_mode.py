@@ -1,7 +1,5 @@
 """Protected mode: which remote clients may connect while the default user has no password, compared with redis-server."""
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 

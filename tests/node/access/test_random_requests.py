@@ -1,7 +1,5 @@
 """Random users send random requests, mostly served natively. Exactly the requests that ACL DRYRUN rejects must be denied."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """ACLs on real processes: revoking permissions, restarts, and a cluster whose default user is disabled."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

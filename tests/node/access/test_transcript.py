@@ -1,7 +1,5 @@
 """Replay one transcript of clients with different permissions, and compare the replies with Redis 8.8 and Valkey."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Closes the in-process nodes after each test."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """The event loop waits for a quick fsync, but not for one that stalls."""
 
-from __future__ import annotations
-
 import errno
 import os
 import threading

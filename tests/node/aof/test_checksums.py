@@ -1,7 +1,5 @@
 """A torn end of an AOF is cut, damage is reported, and neither ever yields a wrong byte."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from contextlib import closing

@@ -1,7 +1,5 @@
 """CLUSTER RESET empties a replica, and its AOF too."""
 
-from __future__ import annotations
-
 from tests.support.fakes.machines import ME, D
 from tests.support.simulated.shards import PORTS, Shards
 

@@ -1,7 +1,5 @@
 """DEBUG LOADAOF, and the other DEBUG subcommands for files."""
 
-from __future__ import annotations
-
 import time
 from functools import partial
 from itertools import count

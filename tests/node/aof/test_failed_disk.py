@@ -1,7 +1,5 @@
 """What a node confirms, and what it still answers, while its AOF lacks data."""
 
-from __future__ import annotations
-
 import errno
 import os
 from unittest.mock import patch

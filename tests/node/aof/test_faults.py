@@ -1,7 +1,5 @@
 """Fail each of the AOF's disk calls in every way, and check that a restart finds all acknowledged writes."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 `HASHSLOT_KILLS=200 pytest -s --timeout 0 tests/node/aof/test_kills.py` runs that many rounds per policy, and prints results.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import socket

@@ -1,7 +1,5 @@
 """The AOF lock: only one server writes an AOF, and it cannot be repaired meanwhile."""
 
-from __future__ import annotations
-
 import errno
 import itertools
 import os

@@ -1,7 +1,5 @@
 """While an `everysec` fsync is overdue, writes wait before they run, and all other requests are served."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """AOF directories, including functions, load in both directions between hashslot and real servers."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 import subprocess

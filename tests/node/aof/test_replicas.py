@@ -1,7 +1,5 @@
 """A replica's AOF records the primary's stream, and lets the replica resume after a restart."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Callable

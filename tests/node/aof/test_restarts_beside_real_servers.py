@@ -1,7 +1,5 @@
 """What a server has after a restart, with the same expectations for hashslot and Redis."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A node reads its retained files only when something has changed, and still deletes them in time. On simulated time."""
 
-from __future__ import annotations
-
 import shutil
 from types import SimpleNamespace
 from unittest.mock import Mock

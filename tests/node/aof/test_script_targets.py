@@ -1,7 +1,5 @@
 """`redis.set_repl` chooses separately whether a script's writes go to the AOF and to the replicas."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Changing AOF settings while clients wait for the disk leaves no client waiting forever."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The AOF on a slow disk, a full disk, and a disk that has lost data."""
 
-from __future__ import annotations
-
 import resource
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Writing and loading the AOF. Truncated at any byte, it loads a prefix of the writes with all that were acknowledged."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from pathlib import Path

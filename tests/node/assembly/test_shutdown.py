@@ -1,7 +1,5 @@
 """A node that is shutting down accepts no write that its replicas or its files would lack."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

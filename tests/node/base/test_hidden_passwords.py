@@ -1,7 +1,5 @@
 """Passwords reach a process, but do not stay in the process list."""
 
-from __future__ import annotations
-
 import sys
 
 import psutil

@@ -1,7 +1,5 @@
 """`PriorityQueue` agrees with a dict that is searched in full."""
 
-from __future__ import annotations
-
 import random
 
 from hashslot.node.base.priority_queue import PriorityQueue

@@ -1,7 +1,5 @@
 """A port in use has the same message on every system, and a missing package is named."""
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

@@ -1,7 +1,5 @@
 """Blocking commands in process: which client is served, when, and what is propagated."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.cluster.events import Tick

@@ -1,7 +1,5 @@
 """CLIENT MAINT_NOTIFICATIONS: the push messages that clients get before and after slot moves and failovers."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import hiredis

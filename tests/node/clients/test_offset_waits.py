@@ -1,7 +1,5 @@
 """`Deferred` and `ReplyGate`: when a waiting reply is resolved, and with what value."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hashslot.node.clients.offset_waits import ReplyGate

@@ -1,7 +1,5 @@
 """Pub/sub and keyspace notifications in process: delivery, ordering, and cleanup after clients disconnect."""
 
-from __future__ import annotations
-
 import ast
 import random
 from typing import Any

@@ -1,7 +1,5 @@
 """Output counts as activity for `timeout`, and timeouts follow the monotonic clock."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """MULTI, EXEC, DISCARD and WATCH in process: queueing, aborts, what WATCH detects, and propagation."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.node.engine.executor import Postponed

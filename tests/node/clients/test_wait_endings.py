@@ -4,8 +4,6 @@ A case prepares a scene, sends its requests, checks that the last one gets no re
 function of the scene, or a request for the scene's primary.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable, Sequence

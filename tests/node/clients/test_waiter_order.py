@@ -1,7 +1,5 @@
 """Queues of waiters give the same replies, in the same order, as trying every waiter after every change."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 from unittest.mock import Mock

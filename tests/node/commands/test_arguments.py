@@ -1,7 +1,5 @@
 """Parsing of numbers, options and cursors in requests."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.node.commands import arguments

@@ -1,7 +1,5 @@
 """Bitmap commands in process: keyspace events, the BITOP operations of Redis 8, offset limits and long strings."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.node.types.string_snapshot import StringSnapshot

@@ -1,7 +1,5 @@
 """CLIENT in process: listing, filters, pausing and unblocking."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """CLUSTER and related commands on one node: replies, errors, saving before the reply, and redirects."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.cluster.events import Persist, RoleChanged, Tick

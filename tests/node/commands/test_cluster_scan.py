@@ -1,7 +1,5 @@
 """CLUSTERSCAN returns every key of a cluster exactly once."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """CONFIG in process."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from hashslot.node.settings.descriptions import UNSUPPORTED

@@ -1,7 +1,5 @@
 """Connection commands in process."""
 
-from __future__ import annotations
-
 from hashslot.node.state.client import SlowPathFlags
 from tests.support.harness import Harness
 

@@ -1,7 +1,5 @@
 """DEBUG in process."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

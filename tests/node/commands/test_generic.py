@@ -1,7 +1,5 @@
 """Generic key commands in process, with a manually advanced clock."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.node.persistence import payload

@@ -1,7 +1,5 @@
 """Geo commands in process: searches compared with brute force, distances, and replies in both protocols."""
 
-from __future__ import annotations
-
 import itertools
 import math
 import random

@@ -1,7 +1,5 @@
 """Expiry of hash fields in process: HEXPIRE and related commands, propagation, replicas and RDB payloads."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Hash commands in process: keyspace events, and sampling and scanning of large hashes."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """HyperLogLog commands in process: keyspace events, WATCH, estimation error and corrupted values."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """COMMAND in process: all command declarations are consistent, and COMMAND reports them."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.node.assembly.node import COMMANDS, warm_command_reply

@@ -3,8 +3,6 @@
 No reference server here has JSON. The expected values come from the command reference and RedisJSON's published tests.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Random sequences of JSON commands: the node always replies, and replicas and DUMP payloads hold the same data."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

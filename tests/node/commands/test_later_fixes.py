@@ -1,7 +1,5 @@
 """Bugs that Redis 8.8 has and hashslot does not. Most are listed as fixed in the release notes of Redis 8.10 or 8.12."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """List commands in process: keyspace events, propagation, expiry and cross-slot checks."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.node.types.list import List

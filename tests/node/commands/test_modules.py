@@ -1,7 +1,5 @@
 """MODULE lists the built-in modules and cannot load others."""
 
-from __future__ import annotations
-
 from tests.support.harness import Harness
 
 

@@ -1,7 +1,5 @@
 """BF, CF, CMS, TOPK and TDIGEST in process: replies in both protocols, errors, events, payloads, copies and corruption."""
 
-from __future__ import annotations
-
 import math
 import random
 

@@ -1,7 +1,5 @@
 """Queries that run in slices. Each reading of the harness's clock takes 5 microseconds."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.node.commands.query_runner import CANNOT_WAIT, TIMED_OUT, run_query

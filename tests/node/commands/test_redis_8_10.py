@@ -1,7 +1,5 @@
 """The commands and options of Redis 8.10. The replies follow its documentation, with fakeredis as a second opinion."""
 
-from __future__ import annotations
-
 from itertools import product
 
 import fakeredis

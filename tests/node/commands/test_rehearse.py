@@ -1,7 +1,5 @@
 """REHEARSE: fault injection, and restoring saved data between tests."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Details of replies for which the test servers have no reference, or that need settings or a clock of their own."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.node.native.choice import NATIVE

@@ -1,7 +1,5 @@
 """Server commands in process."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Set commands in process: keyspace events, propagation, expiry, scans and cross-slot checks."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """SORT in process: keyspace events, invalid weights, zero bytes and the restrictions in cluster mode."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.node.protocol.errors import CommandError

@@ -1,7 +1,5 @@
 """Sorted set commands in process: keyspace events, propagation, payloads, scanning and cross-slot checks."""
 
-from __future__ import annotations
-
 import random
 import struct
 from collections import Counter

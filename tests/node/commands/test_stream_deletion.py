@@ -3,8 +3,6 @@
 The expected results come from Redis's command reference and its own tests.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.node.commands.streams import deletion

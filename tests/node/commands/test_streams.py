@@ -1,7 +1,5 @@
 """Stream commands in process: generated IDs, blocked readers, keyspace events and propagation."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """String digests and conditional writes in process: DIGEST, DELEX, and the IFEQ family of SET options."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.node.types.xxh3 import hex_digest

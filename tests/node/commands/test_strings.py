@@ -1,7 +1,5 @@
 """String commands in process: expiry with a fake clock, propagation, keyspace events, size limits and statistics."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.harness import START_MS, Harness, record_events

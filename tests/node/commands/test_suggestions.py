@@ -1,7 +1,5 @@
 """FT.SUGADD, FT.SUGGET, FT.SUGDEL and FT.SUGLEN. The scores and the payload were recorded from Redis Stack 7.4."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """The time series commands in process. The ranges and the payloads were recorded from RedisTimeSeries 1.12.2."""
 
-from __future__ import annotations
-
 from itertools import accumulate, count
 from random import Random
 from typing import Any

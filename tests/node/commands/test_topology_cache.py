@@ -1,7 +1,5 @@
 """The cached replies of CLUSTER SLOTS, SHARDS, NODES and INFO equal freshly built ones after every kind of change."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

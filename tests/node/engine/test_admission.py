@@ -1,7 +1,5 @@
 """How admission combines with routing in a cluster, and requests that repeat a pending SHUTDOWN."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.cluster.slots import key_slot

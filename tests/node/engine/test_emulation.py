@@ -3,8 +3,6 @@
 `tests/system/oracle/test_versions.py` compares what clients see with real servers.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.node.assembly.node import COMMANDS

@@ -1,7 +1,5 @@
 """A write handler that fails unexpectedly does not leave the replicas and the AOF different in silence."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from unittest.mock import Mock

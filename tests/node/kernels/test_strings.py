@@ -1,7 +1,5 @@
 """The compiled kernels of `scalars` and `packed` give the results of their Python forms."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

@@ -1,7 +1,5 @@
 """The schedule of the hashes that must be checked for expired fields."""
 
-from __future__ import annotations
-
 from hashslot.node.keyspace.field_expiry_schedule import FieldExpirySchedule
 from tests.support.harness import Harness
 

@@ -1,7 +1,5 @@
 """Lazy freeing: everything is freed, in slices of the requested size, except objects that are still referenced."""
 
-from __future__ import annotations
-
 import gc
 import random
 from typing import Any

@@ -1,7 +1,5 @@
 """`used_memory` counts every type of value where it is allocated and freed. Runs in process, on the engine in use."""
 
-from __future__ import annotations
-
 import gc
 import itertools
 import os

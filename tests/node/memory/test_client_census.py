@@ -1,7 +1,5 @@
 """The census agrees with a pass over all clients, and every connection that has changed is checked."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 

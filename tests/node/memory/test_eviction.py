@@ -1,7 +1,5 @@
 """Eviction when memory is full: which keys are evicted, how that is reported, and when nothing is evicted."""
 
-from __future__ import annotations
-
 import gc
 
 import pytest

@@ -1,7 +1,5 @@
 """Large values are changed and freed without work in proportion to their size, and stay correct meanwhile."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

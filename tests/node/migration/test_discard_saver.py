@@ -1,7 +1,5 @@
 """Keys that a node drops because of another node's claim are saved first. Those that it hands over are not."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

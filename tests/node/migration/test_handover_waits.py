@@ -1,7 +1,5 @@
 """CLUSTER SETSLOT and CLUSTER HANDOVERS on whole nodes: their replies, and what they wait for."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.cluster.slots import key_slot

@@ -1,7 +1,5 @@
 """MIGRATE in process. The test plays the target server: it inspects what was sent and chooses the replies."""
 
-from __future__ import annotations
-
 from typing import Any, cast
 
 import pytest

@@ -1,7 +1,5 @@
 """A replica follows its primary's slot imports, whatever it knows itself of the job and of the slots' owners."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """A slot that migrates several times keeps its keys, and no stale key wins it back."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """No write reaches a slot whose handover is pending, and the node that inherits the handover completes it."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.cluster.ownership import handovers

@@ -1,7 +1,5 @@
 """No file has keys that go with a mark which nodes.conf lacks, and what a key-by-key move postpones follows soon."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A node that has missed a failover can return and be elected, so its shard imports no slot without it until then."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """An atomic import is on the disks of the target's whole shard before the source gives up its keys."""
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 import pytest

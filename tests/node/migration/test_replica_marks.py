@@ -1,7 +1,5 @@
 """After a partial resync, a replica has the same migrating and importing marks as its primary."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.fakes.machines import ME, B, D

@@ -1,7 +1,5 @@
 """An import waits for its replicas no longer than it must."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

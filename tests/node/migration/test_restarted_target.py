@@ -1,7 +1,5 @@
 """A target that restarts during an atomic import, and stays the primary, ends the import on its replica too."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.cluster.resharding.migration import ImportJob

@@ -1,7 +1,5 @@
 """Slots that have just moved keep their keys when a node that took part fails."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.cluster.slots import key_slot

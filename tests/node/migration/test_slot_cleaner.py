@@ -1,7 +1,5 @@
 """A failover that interrupts the deletion of a migrated slot's keys leaves none of them behind, and deletes no others."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.cluster.slots import key_slot

@@ -1,7 +1,5 @@
 """Migrating slots under concurrent writes: the output recreates the same keys, whatever happens between slices."""
 
-from __future__ import annotations
-
 import random
 from contextlib import suppress
 from types import SimpleNamespace

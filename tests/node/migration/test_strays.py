@@ -1,7 +1,5 @@
 """A node's nodes.conf accounts for all keys that its shard needs, so a new primary can discard the others."""
 
-from __future__ import annotations
-
 from itertools import count
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A replica follows its primary's migrations with a node that it does not know, because the stream is ahead of the bus."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

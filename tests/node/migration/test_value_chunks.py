@@ -1,7 +1,5 @@
 """RESTORE-CHUNK rebuilds a value whatever happens between its chunks, and rejects invalid ones."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Slot migration rebuilds each value exactly on the target, and sends large values in small chunks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 from unittest.mock import patch

@@ -3,8 +3,6 @@
 It needs a process of its own, because compaction depends on all that Python has allocated.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Two processes that play the same scripts (`player.py`), one on the Python engine and one on the native engine."""
 
-from __future__ import annotations
-
 import os
 import pickle
 import subprocess

@@ -6,8 +6,6 @@ Scripts (`random_scripts.py`) are read from stdin. For each step, the process re
 replicas received. The last step reports the node's counters and remaining data.
 """
 
-from __future__ import annotations
-
 import sys
 
 from tests.support.engines.fake_time import CLOCK, START_MS

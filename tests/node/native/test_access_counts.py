@@ -1,7 +1,5 @@
 """A command in a transaction counts as one use of its key when it runs, whichever engine queues and runs it."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.engines.connections import ServedNode

@@ -1,7 +1,5 @@
 """Admission, blocking and statistics in cases that need control of the node, on both engines."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 

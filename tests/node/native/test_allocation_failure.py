@@ -1,7 +1,5 @@
 """Whichever allocation of a write fails, the node survives, and its replicas and AOF get the data that it is left with."""
 
-from __future__ import annotations
-
 from itertools import count
 
 import pytest

@@ -1,7 +1,5 @@
 """Large values are sent straight from the keyspace (`net/borrowed_values.h`). A reply must show the value as of its GET."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

@@ -1,7 +1,5 @@
 """A class or constant that disagrees with the native engine fails its import, by name."""
 
-from __future__ import annotations
-
 import pytest
 
 from deploy.build_native import generate_headers

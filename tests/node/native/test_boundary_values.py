@@ -1,7 +1,5 @@
 """Extreme numbers get the same reply from a compiled handler as from the interpreted one, whose integers cannot wrap."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Both forms of `ElementBuffer` give the same results."""
 
-from __future__ import annotations
-
 import math
 from array import array
 from random import Random

@@ -1,7 +1,5 @@
 """Client-side caching: a tracking client gets an invalidation for every change, even if the write takes the fast path."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 from unittest.mock import patch

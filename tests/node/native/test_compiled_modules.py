@@ -1,7 +1,5 @@
 """The modules with a `.pxd` file are compiled on the native engine, and plain Python on the other."""
 
-from __future__ import annotations
-
 import inspect
 import re
 from importlib import import_module

@@ -1,7 +1,5 @@
 """The usual requests stay on the fast path: their handlers do not use `ctx.node`."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.node.engine.direct_calls import DirectCall, choose_direct_call

@@ -1,7 +1,5 @@
 """The writes that the native engine does not report to `DelegatedWrites` would not have changed any decision."""
 
-from __future__ import annotations
-
 from random import Random
 from types import SimpleNamespace
 

@@ -4,8 +4,6 @@ A scenario has one step per line. "a: GET k; PING" makes client a send two reque
 clock by 50 ms. Each scenario names the commands that Python may complete.
 """
 
-from __future__ import annotations
-
 import gc
 import itertools
 import re

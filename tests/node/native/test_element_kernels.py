@@ -1,7 +1,5 @@
 """The two forms of the kernels in `node/kernels/elements` give the same results."""
 
-from __future__ import annotations
-
 from array import array
 from copy import copy
 from random import Random

@@ -9,8 +9,6 @@ The test goes on until every compiled or native handler has completed a request.
 shortest script on which they do.
 """
 
-from __future__ import annotations
-
 import inspect
 import os
 import time

@@ -1,7 +1,5 @@
 """The native heap: accounting, defragmentation and native eviction."""
 
-from __future__ import annotations
-
 import gc
 import os
 import random

@@ -1,7 +1,5 @@
 """The native passes over commands, clients and histograms give the same results as their Python definitions."""
 
-from __future__ import annotations
-
 import random
 from copy import copy
 

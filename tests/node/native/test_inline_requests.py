@@ -1,7 +1,5 @@
 """Inline requests are served natively, with the same bytes as in Python. HASHSLOT_FUZZ_SEED sets the random seed."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """The native JSON kernels give the same results as Python's, and a plain path means what the parser makes of it."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Compare the native keyspace with dicts under random changes, and check its guarantees during scans and snapshots."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

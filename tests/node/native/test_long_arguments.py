@@ -1,7 +1,5 @@
 """Long arguments that arrive in chunks. On the native engine, the receive buffer becomes the value without a copy."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.node.native.choice import NATIVE

@@ -3,8 +3,6 @@
 HASHSLOT_FUZZ_SEED sets the random seed, and HASHSLOT_ENGINE_REQUESTS the amount of input.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from random import Random

@@ -1,7 +1,5 @@
 """Both forms of the kernels of the filters and sketches give the same results and leave the same values."""
 
-from __future__ import annotations
-
 import copy
 from array import array
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A node waits to batch requests only while many clients are taking turns."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """Both forms of the kernels for small sorted sets give the same results."""
 
-from __future__ import annotations
-
 import math
 from random import Random
 

@@ -1,7 +1,5 @@
 """The guarantees of `Connection` also hold for requests that take the native fast path."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import suppress
 from pathlib import Path

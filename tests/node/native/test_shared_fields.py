@@ -1,7 +1,5 @@
 """Python and the native engine keep each shared attribute in one place."""
 
-from __future__ import annotations
-
 import inspect
 
 import pytest

@@ -1,7 +1,5 @@
 """The two forms of the stream kernels give the same results."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The native kernels of time series give the same results as Python's."""
 
-from __future__ import annotations
-
 import math
 import struct
 from array import array

@@ -1,7 +1,5 @@
 """The native table of large sorted sets and pending entries: its order, its memory and its snapshots."""
 
-from __future__ import annotations
-
 import gc
 import os
 import subprocess

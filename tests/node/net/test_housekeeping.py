@@ -1,7 +1,5 @@
 """The ticks in which a node works (`net/housekeeping.py`), and those that it sleeps through (`net/cron_timer.py`)."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from types import SimpleNamespace
 

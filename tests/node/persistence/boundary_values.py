@@ -6,8 +6,6 @@ The nodes are those of `round_trip.py`. An error reply propagates nothing, so a 
 as a difference.
 """
 
-from __future__ import annotations
-
 import sys
 
 from tests.support.engines.fake_time import CLOCK

@@ -1,7 +1,5 @@
 """Generate the settings and requests of `round_trip.py`: those of the differential test, and every other kind of write."""
 
-from __future__ import annotations
-
 from random import Random
 
 from hashslot.node.assembly.node import Node

@@ -6,8 +6,6 @@ Each seed chooses settings and traffic for a primary, with rewrites, background 
 The nodes have no sockets and a fake clock, and use the engine that HASHSLOT_NATIVE selects.
 """
 
-from __future__ import annotations
-
 import sys
 
 from tests.support.engines.fake_time import CLOCK, START_MS

@@ -1,7 +1,5 @@
 """No boundary value causes an internal error, or a difference between a primary, its replica and its files."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """A large value that clients change during a snapshot is saved as it was at the start, in either engine."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Large streams and JSON documents that are saved in chunks are a point-in-time copy, whenever they change."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 from unittest.mock import patch

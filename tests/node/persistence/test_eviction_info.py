@@ -1,7 +1,5 @@
 """RDB files store LRU idle times or LFU frequencies as real servers do, if the eviction policy uses them."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

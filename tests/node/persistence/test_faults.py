@@ -1,7 +1,5 @@
 """Fail each disk call of an RDB save or a nodes.conf write in every way: a restart finds what was acknowledged."""
 
-from __future__ import annotations
-
 import threading
 from contextlib import suppress
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Hash field expiry times in each RDB version, and Valkey's slot import records."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.node.binary.errors import RdbError

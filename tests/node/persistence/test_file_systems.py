@@ -1,7 +1,5 @@
 """What other operating systems and file systems need of our file operations, with their answers simulated."""
 
-from __future__ import annotations
-
 import ast
 import errno
 import fcntl

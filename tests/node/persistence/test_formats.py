@@ -1,7 +1,5 @@
 """The blobs inside RDB, without a server: LZF, listpacks, ziplists, zipmaps, intsets, numbers and checksums."""
 
-from __future__ import annotations
-
 import os
 import random
 from collections.abc import Callable

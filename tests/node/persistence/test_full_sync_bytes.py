@@ -1,7 +1,5 @@
 """Full sync payloads over a socket, without our replication code: read a real server's, and send ours to a real replica."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from pathlib import Path

@@ -1,7 +1,5 @@
 """JSON documents in DUMP payloads and RDB files: module values with RedisJSON's ID. Damaged ones are rejected."""
 
-from __future__ import annotations
-
 import random
 import shutil
 import subprocess

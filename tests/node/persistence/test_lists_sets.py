@@ -1,7 +1,5 @@
 """RDB encodings of lists and sets: every historical encoding, damage with a valid checksum, and real servers both ways."""
 
-from __future__ import annotations
-
 import random
 from array import array
 from struct import pack

@@ -1,7 +1,5 @@
 """The cost of a command on a long string does not grow with its length, even while a snapshot is writing it."""
 
-from __future__ import annotations
-
 import tracemalloc
 
 import pytest

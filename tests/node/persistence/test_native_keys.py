@@ -1,7 +1,5 @@
 """The native engine's RDB encoder and decoder agree with the Python encodings."""
 
-from __future__ import annotations
-
 import os
 import random
 

@@ -1,7 +1,5 @@
 """DUMP payloads round-trip, and damage produces only Redis's two error messages."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """`RawRdbReader` finds the same values as `RdbReader`, in chunks of any size."""
 
-from __future__ import annotations
-
 import os
 import random
 

@@ -1,7 +1,5 @@
 """When a node saves and what it reports: save points, failures and LASTSAVE. In process, with a simulated clock."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

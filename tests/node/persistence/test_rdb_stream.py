@@ -1,7 +1,5 @@
 """`RdbReader` and `RdbWriter` in isolation: any chunking, any damage, any opcode."""
 
-from __future__ import annotations
-
 import os
 import random
 import tracemalloc

@@ -1,7 +1,5 @@
 """DUMP payloads and RDB files are exchanged with redis-server and valkey-server in both directions."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 from typing import Any

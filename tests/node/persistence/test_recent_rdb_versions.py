@@ -1,7 +1,5 @@
 """The formats of the Redis 7.4 release candidates, Redis 8.6 to 8.12 and Valkey 9.2, assembled from their descriptions."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

@@ -9,8 +9,6 @@ In process, each restored value is then read and written, and a failure prints t
 to a running node, whose memory is monitored.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import re

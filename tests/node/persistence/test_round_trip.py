@@ -3,8 +3,6 @@
 For a longer run, see `round_trip.py`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

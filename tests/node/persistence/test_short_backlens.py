@@ -1,7 +1,5 @@
 """Redis 8.8 and Valkey 9.1 end listpack entries of three sizes with a backlen that is a byte shorter than other servers'."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.node.binary import listpack

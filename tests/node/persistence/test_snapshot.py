@@ -1,7 +1,5 @@
 """The incremental snapshot is a point-in-time RDB, whatever commands run between its slices."""
 
-from __future__ import annotations
-
 from sys import getrefcount
 from typing import Any
 

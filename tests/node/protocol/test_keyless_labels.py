@@ -1,7 +1,5 @@
 """A command whose reply waits for no commit gives the same reply whatever the data is."""
 
-from __future__ import annotations
-
 from hashslot.node.assembly.node import COMMANDS
 from hashslot.node.protocol.output_labels import Reveals
 from hashslot.node.protocol.resp import encode_request

@@ -1,7 +1,5 @@
 """What the clients of a synchronous shard get, on either engine, when the data behind their output is never committed."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.node.protocol.output_labels import UNCOMMITTED, UNCONFIRMED_READ, Reveals, add_label, replace_uncommitted

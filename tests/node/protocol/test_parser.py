@@ -1,7 +1,5 @@
 """The request parser on complete, fragmented, pipelined and hostile input. `test_real_servers.py` compares with Redis."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable
 from itertools import pairwise

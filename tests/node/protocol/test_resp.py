@@ -1,7 +1,5 @@
 """RESP2 and RESP3 encoding: every reply type, nested values, and round trips through hiredis as an independent parser."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

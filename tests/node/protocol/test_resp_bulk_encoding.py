@@ -1,7 +1,5 @@
 """The optimized reply types must encode byte for byte like the equivalent plain values."""
 
-from __future__ import annotations
-
 import math
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """How the nodes of a cluster agree on the definitions of the search indexes."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

@@ -1,7 +1,5 @@
 """Queries over a cluster, while slots move and primaries are replaced. The task lists the keys in its scope."""
 
-from __future__ import annotations
-
 from collections import Counter
 from itertools import count
 from typing import Any, ClassVar

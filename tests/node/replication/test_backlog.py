@@ -1,7 +1,5 @@
 """The backlog returns exactly the bytes of the stream, for any capacity and any chunking."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Whole nodes keep a shard's best copy while it loads, after it has restarted, and beside a restored directory."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

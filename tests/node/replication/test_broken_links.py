@@ -6,8 +6,6 @@ replica has missed at most one change of the replication ID. (The protocol keeps
 previous one, which is valid up to the primary's offset when it learned of the change.)
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from dataclasses import dataclass, field

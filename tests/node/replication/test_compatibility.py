@@ -1,7 +1,5 @@
 """Redis and Valkey replicas are sent nothing that they would lose. A client that records its input stands in for them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

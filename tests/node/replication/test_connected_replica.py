@@ -1,7 +1,5 @@
 """Buffering the stream while a replica receives its payload."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 from hashslot.node.replication.connected_replica import ConnectedReplica, ReplicaCapabilities, ReplicaPhase

@@ -1,7 +1,5 @@
 """A write that fails on one node does not leave an offset standing for different data. On simulated time."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

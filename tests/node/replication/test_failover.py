@@ -1,7 +1,5 @@
 """FAILOVER in simulated time: roles swap at an exact offset, writes wait, and every abort restores the primary."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """A synchronous primary that cannot commit starts no write, answers in time, and loses no job. On simulated time."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.node.assembly.node import COMMANDS

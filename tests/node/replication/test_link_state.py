@@ -1,7 +1,5 @@
 """The table of the states of a replica's link."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.node.replication.link_state import LinkEvent, ReplicaLinkState, advance_link

@@ -1,7 +1,5 @@
 """What a healthy server has propagated replays without a failure, on a replica and from the AOF. On simulated time."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.fakes import aof_nodes

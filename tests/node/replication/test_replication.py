@@ -1,7 +1,5 @@
 """Primaries and replicas in process: data, offsets, replication IDs, broken links, chains and promotion."""
 
-from __future__ import annotations
-
 import errno
 from unittest.mock import Mock
 

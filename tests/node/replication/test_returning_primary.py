@@ -4,8 +4,6 @@ The node timeout is 2 s. The voters keep a primary flagged as FAIL for a while a
 stops their votes.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.gossip.ids import NodeId

@@ -1,7 +1,5 @@
 """With `cluster-dynamic-addresses`, a replica does not copy a stranger that has taken its primary's address."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from random import Random
 

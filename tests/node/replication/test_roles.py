@@ -1,7 +1,5 @@
 """Replication as clients and operators see it: refusals, WAIT, lag, ROLE, INFO, REPLICAOF."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.node.protocol import resp

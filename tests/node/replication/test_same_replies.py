@@ -1,7 +1,5 @@
 """A client gets the same replies from a synchronous cluster as from an asynchronous one. Only INFO shows the mode."""
 
-from __future__ import annotations
-
 import re
 
 from tests.support.simulated.shards import ME, D, Shards

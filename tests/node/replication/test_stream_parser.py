@@ -1,7 +1,5 @@
 """The replication stream's parser returns the same requests and bytes for any chunking."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import pytest

@@ -1,7 +1,5 @@
 """The replica's handshake and payload transfer, without a dataset: any chunking, both formats, every refusal."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.node.persistence.rdb import RdbWriter

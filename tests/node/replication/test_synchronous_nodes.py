@@ -1,7 +1,5 @@
 """Whole synchronous nodes stay available beside slow replicas, crashes and full disks. On simulated time."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.cluster.synchronous import in_sync_set

@@ -1,7 +1,5 @@
 """In a synchronous shard, a read waits only for uncommitted writes to what it reads."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 from random import Random

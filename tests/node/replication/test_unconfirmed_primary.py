@@ -1,7 +1,5 @@
 """Until a restarted primary is confirmed, no command and no background job changes its offset, its slots or its epoch."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import pytest

@@ -1,7 +1,5 @@
 """The time from a write to its commit, and its split between the disk and the replicas."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """The queue of held replies."""
 
-from __future__ import annotations
-
 from hashslot.node.replies.held_replies import HeldReplies
 from hashslot.node.replies.reply_tracker import UNLIMITED, ReplyPolicy
 

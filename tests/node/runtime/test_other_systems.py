@@ -4,8 +4,6 @@ This shows that the paths work, not that those systems behave as they assume. `.
 engine against macOS's headers and libraries.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import errno

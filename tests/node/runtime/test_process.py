@@ -3,8 +3,6 @@
 Tests of shared behavior also run against redis-server if it is installed, which validates the tests.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """Settings that affect the process and its sockets, compared with redis-server."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

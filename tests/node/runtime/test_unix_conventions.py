@@ -3,8 +3,6 @@
 Tests of shared behavior also run against Redis 8.8, which validates them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -1,7 +1,5 @@
 """Fixtures for the tests of scripts."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.node.scripts.libraries import LIBRARY_KINDS

@@ -1,7 +1,5 @@
 """Start a node's Lua with the libraries written in C or with those written in Lua."""
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 from hashslot.node.native.choice import NATIVE

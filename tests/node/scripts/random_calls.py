@@ -1,7 +1,5 @@
 """Generate calls of the Lua libraries, and input for their decoders: mostly plausible, often damaged."""
 
-from __future__ import annotations
-
 import json
 import struct
 from random import Random

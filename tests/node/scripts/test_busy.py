@@ -1,7 +1,5 @@
 """Slow scripts: other clients get BUSY, nothing else changes, and the script can be killed."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.node.protocol.deferred import Deferred

@@ -1,7 +1,5 @@
 """Debugging scripts on a real node: the effect on other clients, which writes persist, and how a session ends."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

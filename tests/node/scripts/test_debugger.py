@@ -3,8 +3,6 @@
 Its output is compared with real servers in `tests/system/oracle/test_debugger.py`.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.node.scripts.debugger import HELP, INPUT_BUFFER_MAX

@@ -1,7 +1,5 @@
 """EVALSHA on a real node behaves like EVAL, and its writes reach observers and replicas."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Scripts that the native engine starts: they stay on the fast path, and can still be suspended and killed."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator
 from unittest.mock import patch

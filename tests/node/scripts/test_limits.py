@@ -1,7 +1,5 @@
 """No script crashes a node or exhausts its memory. Includes the published Lua vulnerabilities of Redis and Valkey."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """The string.format and tonumber for systems with a 32-bit `long` agree with Lua's own on a system with a 64-bit one."""
 
-from __future__ import annotations
-
 import itertools
 import platform
 from collections.abc import Iterator

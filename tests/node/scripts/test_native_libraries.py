@@ -3,8 +3,6 @@
 `HASHSLOT_LUA_EXAMPLES` sets the number of examples per test, and `HASHSLOT_FUZZ_SEED` repeats a run.
 """
 
-from __future__ import annotations
-
 import os
 import random
 from collections.abc import Iterator

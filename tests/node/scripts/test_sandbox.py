@@ -1,7 +1,5 @@
 """The Lua sandbox, on an in-process node: everything that scripts must not reach is rejected with a clear error."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import hiredis

@@ -1,7 +1,5 @@
 """A script's effects: atomic propagation, keyspace events, slot restrictions in a cluster, and use inside MULTI."""
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 import pytest

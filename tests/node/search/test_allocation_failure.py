@@ -1,7 +1,5 @@
 """Whichever allocation fails, the native tables raise MemoryError, leak nothing, and are right after another attempt."""
 
-from __future__ import annotations
-
 import gc
 import itertools
 import math

@@ -1,7 +1,5 @@
 """Queries are served while indexes are built, in bounded steps, over few connections, and from any node."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """The expression language. Results are those of Redis Stack 7.4, except where a test says otherwise."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

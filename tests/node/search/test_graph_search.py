@@ -1,7 +1,5 @@
 """KNN and VECTOR_RANGE use the graph in slices, and reply as a scan does."""
 
-from __future__ import annotations
-
 import struct
 from random import Random
 

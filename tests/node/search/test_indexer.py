@@ -1,7 +1,5 @@
 """An index follows every change of its keys, also while a query is suspended, and no query crashes the node."""
 
-from __future__ import annotations
-
 import struct
 from contextlib import suppress
 from random import Random

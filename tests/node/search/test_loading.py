@@ -1,7 +1,5 @@
 """The catalog of search indexes survives every way of saving and loading data, and Redis's definitions are read."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

@@ -1,7 +1,5 @@
 """Queries and cursors whose documents, slots or index change before they end."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

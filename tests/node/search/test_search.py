@@ -1,7 +1,5 @@
 """FT.SEARCH and the commands around it, on one node. The expected replies are those of Redis Stack 7.4 unless noted."""
 
-from __future__ import annotations
-
 import json
 import math
 import struct

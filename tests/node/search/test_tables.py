@@ -1,7 +1,5 @@
 """The native tables behave as the Python classes that define them, under random changes."""
 
-from __future__ import annotations
-
 import math
 import struct
 from random import Random

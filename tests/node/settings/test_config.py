@@ -1,7 +1,5 @@
 """Tests of `Config`: atomic CONFIG SET, listeners and vetoes, typed attributes, and the generated settings page."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.node.settings.compound_types import BufferLimit

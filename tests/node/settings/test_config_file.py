@@ -1,7 +1,5 @@
 """Configuration files and command lines are parsed as redis-server 7.0 parses them, with the same error blocks."""
 
-from __future__ import annotations
-
 import io
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Each text file that a node reads gives the same result however an editor has saved it, or an error with the cause."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from pathlib import Path

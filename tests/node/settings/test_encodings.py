@@ -1,7 +1,5 @@
 """Configuration files are UTF-8, or any other bytes that Redis would read in the same way."""
 
-from __future__ import annotations
-
 import io
 
 import pytest

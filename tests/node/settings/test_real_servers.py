@@ -1,7 +1,5 @@
 """Every setting, compared with redis-server 7.0: accepted values, error messages and CONFIG GET output."""
 
-from __future__ import annotations
-
 import pytest
 import redis
 

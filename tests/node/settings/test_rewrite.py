@@ -1,7 +1,5 @@
 """CONFIG REWRITE produces the same file as redis-server 7.0, and writes it atomically."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import stat

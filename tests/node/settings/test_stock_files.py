@@ -1,7 +1,5 @@
 """A node accepts the active lines of the redis.conf files that ship with Redis 2.8 to 8.0."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path

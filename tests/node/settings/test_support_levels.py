@@ -1,7 +1,5 @@
 """Every setting is supported, has no effect, or is rejected as unsupported."""
 
-from __future__ import annotations
-
 import io
 import re
 

@@ -1,7 +1,5 @@
 """Importing keys from another server (`import-mode`, CLIENT IMPORT-SOURCE), as valkey-server 9.1 does it."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.harness import Harness

@@ -1,7 +1,5 @@
 """The scheduler of background work, on a simulated clock."""
 
-from __future__ import annotations
-
 import gc
 import weakref
 from collections.abc import Callable

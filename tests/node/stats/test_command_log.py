@@ -1,7 +1,5 @@
 """SLOWLOG and COMMANDLOG: which requests are logged, and how they are reported."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

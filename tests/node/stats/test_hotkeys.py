@@ -1,7 +1,5 @@
 """HOTKEYS: the reported cost of the hottest keys, in process and compared with redis-server 8.8."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """INFO and CLIENT LIST: the fields that monitoring tools read."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """LATENCY: latency events and per-command histograms."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """CLUSTER SLOT-STATS: what is counted, in process and compared with valkey-server 9.1."""
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 from typing import Any

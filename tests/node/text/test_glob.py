@@ -1,7 +1,5 @@
 """Glob matching, compared with KEYS of redis-server 7.0 (which has no DEBUG STRINGMATCH-LEN) and a naive matcher."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

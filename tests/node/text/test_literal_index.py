@@ -1,7 +1,5 @@
 """The indexes of prefixes and patterns find what trying each one finds."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

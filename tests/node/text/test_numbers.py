@@ -1,7 +1,5 @@
 """Number parsing, formatting and 80-bit addition, compared with real servers."""
 
-from __future__ import annotations
-
 import random
 import struct
 

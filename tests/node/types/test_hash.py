@@ -1,7 +1,5 @@
 """Hashes in both representations: they behave like a dict for any bytes, and change encoding where Redis does."""
 
-from __future__ import annotations
-
 import random
 import sys
 

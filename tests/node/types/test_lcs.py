@@ -1,7 +1,5 @@
 """The longest common subsequence, compared with the plain dynamic-programming table."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """The list type: contents, node sizes, and that no operation touches more blocks than it must."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass
 

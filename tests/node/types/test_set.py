@@ -1,7 +1,5 @@
 """The set type: members, encodings and random sampling."""
 
-from __future__ import annotations
-
 import random
 from array import array
 from collections import Counter

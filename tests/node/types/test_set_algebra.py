@@ -1,7 +1,5 @@
 """Union, intersection and difference agree with a model, whatever the sizes and the forms of their inputs."""
 
-from __future__ import annotations
-
 from functools import reduce
 from operator import add
 from random import Random

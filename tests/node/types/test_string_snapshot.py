@@ -1,7 +1,5 @@
 """Snapshots of long strings that are read in chunks while the string changes."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

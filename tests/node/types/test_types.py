@@ -1,7 +1,5 @@
 """Type names, encodings and copies of values."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """The HNSW search of vector sets. `tests/system/oracle` can compare only whole commands with real servers."""
 
-from __future__ import annotations
-
 import random
 from array import array
 from collections.abc import Iterable

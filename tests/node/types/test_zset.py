@@ -1,7 +1,5 @@
 """The sorted set type: every operation compared with a sorted list, in both encodings and at several block sizes."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from dataclasses import dataclass

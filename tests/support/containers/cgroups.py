@@ -5,8 +5,6 @@ A container's top cgroup looks like a root and holds the container's processes, 
 controllers. Docker's own wrapper for nested engines therefore moves all processes into a child first, and so does this.
 """
 
-from __future__ import annotations
-
 import errno
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The commands that the manual shows for containers."""
 
-from __future__ import annotations
-
 import re
 import shlex
 

@@ -6,8 +6,6 @@ machine's Debian mirror and conda-forge. Machine-specific settings (mirror, cert
 and never stored here. An engine that is already running is used as it is, and its existing images are never replaced.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

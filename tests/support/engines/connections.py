@@ -6,8 +6,6 @@
 No event loop runs. `ServedNode.run_pending` takes its place, at a wall-clock time that the test sets.
 """
 
-from __future__ import annotations
-
 import socket
 import time
 from collections.abc import Callable

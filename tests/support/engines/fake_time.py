@@ -3,8 +3,6 @@
 Call `CLOCK.install()` before importing anything from node/, because modules bind functions of `time` at import.
 """
 
-from __future__ import annotations
-
 import heapq
 import time
 from collections import deque

@@ -1,7 +1,5 @@
 """The Lua of the differential test: scripts that run other requests, and that decode valid and corrupt data."""
 
-from __future__ import annotations
-
 import hashlib
 from random import Random
 

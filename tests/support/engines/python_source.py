@@ -1,7 +1,5 @@
 """The Python form of a module that the native engine has compiled."""
 
-from __future__ import annotations
-
 from functools import cache
 from importlib.util import module_from_spec, spec_from_file_location
 from types import ModuleType

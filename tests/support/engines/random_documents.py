@@ -1,7 +1,5 @@
 """Generate JSON and MessagePack documents, about two thirds of which are corrupt."""
 
-from __future__ import annotations
-
 import json
 import struct
 from random import Random

@@ -3,8 +3,6 @@
 Ordinary clients send requests, transactions and Lua scripts. Other clients block, subscribe or track the same few keys.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 

@@ -5,8 +5,6 @@ key, which usually has the type that `KEY_KINDS` gives; {k} is a key of any type
 newline, and repeating one makes it more frequent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 

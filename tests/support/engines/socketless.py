@@ -1,7 +1,5 @@
 """A node without sockets, and fake connections to it from clients and from a replica."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from random import Random

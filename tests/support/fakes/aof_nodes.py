@@ -1,7 +1,5 @@
 """In-process nodes with an AOF. They start from a directory like a server, and stop without a clean shutdown."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path

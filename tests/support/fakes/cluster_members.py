@@ -1,7 +1,5 @@
 """In-process nodes that are members of a cluster whose other nodes never answer."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 

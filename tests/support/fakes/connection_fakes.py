@@ -1,7 +1,5 @@
 """Fakes for testing `Connection` without sockets: a transport, an event loop, a node, a server and a cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable

@@ -1,7 +1,5 @@
 """Debugs scripts in process: `DebugClient(redis)` replaces the sockets and forks of `net/clients/debug_sessions.py`."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 

@@ -14,8 +14,6 @@ A killed process leaves everything that it wrote. A power loss leaves what was f
 the rest (`disk_model.py`). Both extremes are tested, as well as directory entries that survive without their data.
 """
 
-from __future__ import annotations
-
 import builtins
 import errno
 import io

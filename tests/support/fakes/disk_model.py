@@ -6,8 +6,6 @@ A directory has either the entries of its last fsync or its latest ones. So a re
 without its data.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Further clients of a `Harness`: one that blocks, and one that receives push messages."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hashslot.node.protocol.deferred import Deferred

@@ -3,8 +3,6 @@
 A message from `header` has no NUMBERED flag, so its sender counts as a Redis node. `PeerNode` can be either kind.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from random import Random
 

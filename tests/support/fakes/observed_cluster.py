@@ -1,7 +1,5 @@
 """A cluster as the tools would observe it, without any nodes."""
 
-from __future__ import annotations
-
 from hashslot.cluster.slots import slots_to_ranges
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import NodeId

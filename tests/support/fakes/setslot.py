@@ -1,7 +1,5 @@
 """CLUSTER SETSLOT for tests: its four forms on a state machine, and the whole command on a simulated node."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from hashslot.cluster.events import ClusterError, Effect

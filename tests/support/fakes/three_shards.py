@@ -1,7 +1,5 @@
 """One state machine in a cluster of three shards, whose other nodes are fake peers."""
 
-from __future__ import annotations
-
 from hashslot.cluster.events import Effect, Log, Tick
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.gossip.ids import NodeId

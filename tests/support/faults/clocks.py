@@ -1,7 +1,5 @@
 """The wall clock of nodes that run as processes. Stepping it requires Linux and a C compiler."""
 
-from __future__ import annotations
-
 import struct
 import subprocess
 import time

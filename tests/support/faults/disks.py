@@ -1,7 +1,5 @@
 """A small file system that a test can fill up. Requires root."""
 
-from __future__ import annotations
-
 import errno
 import subprocess
 from pathlib import Path

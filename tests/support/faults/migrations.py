@@ -1,7 +1,5 @@
 """Start a slot migration on real processes, and follow its phases."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from typing import Any

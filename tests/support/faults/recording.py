@@ -4,8 +4,6 @@ That command's own clients send one request at a time, to keys and nodes of thei
 and must see the replies that arrived before a connection broke in the middle of a pipeline.
 """
 
-from __future__ import annotations
-
 import socket
 import time
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Faults on real processes. Each is a function that acts on a `Trial`."""
 
-from __future__ import annotations
-
 import signal
 import socket
 import time

@@ -1,7 +1,5 @@
 """One run of a scenario: a new cluster, steady writes to its first shard, the fault, and the count."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import time

@@ -1,7 +1,5 @@
 """The writes of the tests of faults. Each SETs a new key, so that the checker of `hashslot verify` sees every lost one."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import threading

@@ -4,8 +4,6 @@ Each form of a command's syntax is filled in with ordinary values. Then one numb
 as numeric unless its ordinary value is a text, so a new command or option is covered without an entry here.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass

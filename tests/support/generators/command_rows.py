@@ -4,8 +4,6 @@
 `tests/system/resources` checks their growth, their peak memory, and that they stay on the fast path.
 """
 
-from __future__ import annotations
-
 from tests.support.generators.row_fixtures import make_vector
 from tests.support.generators.row_format import parse_rows
 

@@ -4,8 +4,6 @@ Large sets and hashes are written in hash order, which differs between processes
 builds the payloads.
 """
 
-from __future__ import annotations
-
 import os
 import pickle
 import subprocess

@@ -1,7 +1,5 @@
 """A Hypothesis strategy for JSON values."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 
 _TEXTS = st.text(st.characters(exclude_categories=("Cs",)), max_size=8)

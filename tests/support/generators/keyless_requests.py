@@ -11,8 +11,6 @@ A session leaves the node as it was. It is one line, in which " | " separates th
 in `_build_values`. A line that starts with "\\" continues the previous one.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from hashlib import sha1
 

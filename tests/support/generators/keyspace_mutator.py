@@ -1,7 +1,5 @@
 """Random changes to the keys of an in-process node."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hashslot.node.keyspace.database import Database

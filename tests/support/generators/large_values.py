@@ -1,7 +1,5 @@
 """A value of every type, of any size and with all its optional state, and the requests that reveal that state."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections.abc import Callable, Iterable, Iterator

@@ -1,8 +1,6 @@
 # ruff: noqa: E501
 """Probabilistic values in the legacy layout, which predates RedisBloom compatibility, with their expected replies."""
 
-from __future__ import annotations
-
 from base64 import b85decode
 
 LEGACY_PAYLOADS: dict[str, tuple[bytes, list[str]]] = {

@@ -4,8 +4,6 @@ Arguments are separated by spaces. Keys that one request or transaction uses tog
 also runs in cluster mode.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Valid and malformed requests as bytes, with what they parse to or the error that they cause."""
 
-from __future__ import annotations
-
 import re
 
 from hashslot.node.protocol.parser import (

@@ -1,7 +1,5 @@
 """Values at the edges of every encoding, and payloads of encodings that servers no longer write."""
 
-from __future__ import annotations
-
 import random
 import struct
 

@@ -1,7 +1,5 @@
 """RESTORE requests with damaged payloads, and requests that use the restored value."""
 
-from __future__ import annotations
-
 import random
 
 from tests.support.generators.rdb_samples import seal

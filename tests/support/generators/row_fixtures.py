@@ -1,7 +1,5 @@
 """The values that the rows of the command table work on. The prefix of a key, as in `hash:7`, names its fixture."""
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Callable, Iterable, Iterator

@@ -20,8 +20,6 @@ after a ` # ` at the end of the row. These marks may precede a row, in this orde
     !      The reply is an error.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterator

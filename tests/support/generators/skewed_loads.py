@@ -1,7 +1,5 @@
 """Skewed loads for testing the balancer. A load maps each slot to its share of the requests."""
 
-from __future__ import annotations
-
 from collections import Counter
 from itertools import count
 

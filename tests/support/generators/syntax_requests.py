@@ -3,8 +3,6 @@
 A new command or option is covered without an entry here, unless 1 is no valid value for one of its arguments.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from itertools import product

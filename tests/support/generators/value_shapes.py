@@ -1,7 +1,5 @@
 """For every value type, the requests that create a key of that type. Shared by the memory tests and the benchmark."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import NamedTuple

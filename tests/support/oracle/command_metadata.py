@@ -4,8 +4,6 @@ Our descriptions are in our own words, so only their facts are compared: the O(.
 version and backticked names of each history entry.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

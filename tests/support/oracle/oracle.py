@@ -11,8 +11,6 @@ the test declares a `KnownDifference`, which fails if the difference disappears.
 compared with redis-server 8.8.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Iterable, Sequence

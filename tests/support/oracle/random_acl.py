@@ -3,8 +3,6 @@
 A request occasionally has an extra, missing or misplaced argument.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator, Sequence
 

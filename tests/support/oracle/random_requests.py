@@ -5,8 +5,6 @@ usually have the type that the command expects. Occasionally an argument is repl
 dropped.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """A raw connection, and a parser of replies into trees that keep their RESP types, so that `:1` does not equal `$1`."""
 
-from __future__ import annotations
-
 import socket
 from typing import Any, NamedTuple
 

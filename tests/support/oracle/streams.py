@@ -1,7 +1,5 @@
 """Helpers that compare streams, and replies about streams, while ignoring timestamps and idle times."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

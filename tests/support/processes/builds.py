@@ -1,7 +1,5 @@
 """Build the package as pip does."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The blocking client of tests and benchmarks. It costs little CPU time, because hiredis parses the replies."""
 
-from __future__ import annotations
-
 import select
 import socket
 from collections.abc import Iterable, Sequence

@@ -7,8 +7,6 @@
 To test what `hashslot up` itself does, use `UpProcess`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import random
 import shutil

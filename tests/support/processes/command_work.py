@@ -6,8 +6,6 @@ The counts are saved by row and then by size, and the length of each row's last 
 valgrind slows even the set-up down ten times, so `write_work` prepares it in DIRECTORY before this process starts.
 """
 
-from __future__ import annotations
-
 import gc
 import json
 import marshal

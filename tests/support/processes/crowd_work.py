@@ -5,8 +5,6 @@ at most a few of them. It prints the steps' last replies as JSON, and saves thei
 """
 
 # ruff: noqa: E402
-from __future__ import annotations
-
 from tests.support.engines.fake_time import CLOCK
 
 CLOCK.install()

@@ -4,8 +4,6 @@ Environments are stored in `$HASHSLOT_APPS_CACHE` (default `~/.cache/hashslot-ap
 of their packages, so changing a requirement creates a new one.
 """
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import os

@@ -1,7 +1,5 @@
 """Fill a server under `maxmemory` with keys of one shape, and measure its process. Used by tests and the benchmark."""
 
-from __future__ import annotations
-
 from itertools import count
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ Starting from a shell is tested separately, in `tests/node/runtime/test_process.
 `UpProcess(interpreter=True)`.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import ctypes

@@ -3,8 +3,6 @@
 A process started with `valgrind_command` measures with `InstructionCounter`. Performs I/O: files and the compiler.
 """
 
-from __future__ import annotations
-
 import ctypes
 import json
 import os

@@ -1,7 +1,5 @@
 """Fill the slots that a migration will move with keys, and check them afterwards."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

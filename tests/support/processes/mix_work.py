@@ -3,8 +3,6 @@
 It prints the names of the mixes as JSON. Each has two counts for `STEPS` steps: without and with a replica.
 """
 
-from __future__ import annotations
-
 import gc
 import json
 import os

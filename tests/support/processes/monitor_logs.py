@@ -1,7 +1,5 @@
 """Record a server's requests as a user would: with `redis-cli monitor > FILE`."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager

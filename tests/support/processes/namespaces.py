@@ -8,8 +8,6 @@ Example:
         hosts.heal()
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

@@ -1,7 +1,5 @@
 """Run the scripts that drive the Node.js clients."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 

@@ -2,8 +2,6 @@
 written.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from hashslot.cluster.slotmap import SlotGrant

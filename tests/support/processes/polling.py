@@ -1,7 +1,5 @@
 """Wait for something that happens in another process, by polling it with a deadline."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 

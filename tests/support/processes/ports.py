@@ -4,8 +4,6 @@ A process claims a range by keeping its first port bound. It hands out the other
 down stays free for its restart. All ports and their bus ports are below 32768, where ephemeral ports begin.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import itertools

@@ -3,8 +3,6 @@
 SIGUSR2 writes the counts since the previous signal to a JSON file beside its log.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Fixtures for clients of real servers: redis-server 7.0 and valkey-server 9.1."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Run the rows of the command table on one server: create their keys, and encode and send their requests."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Sequence
 from functools import lru_cache

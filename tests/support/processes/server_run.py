@@ -1,7 +1,5 @@
 """Run a server from a command line, as a shell would."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

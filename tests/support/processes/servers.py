@@ -5,8 +5,6 @@ with start("hashslot", tmp_path) as ours, start("redis", tmp_path) as real:
     real.until_in_sync()
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

@@ -3,8 +3,6 @@
 HASHSLOT_TEST_PORT=7000 runs the same tests against an existing cluster. Pointing it at real Redis validates the tests.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 from collections.abc import Iterator

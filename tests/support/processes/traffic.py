@@ -1,7 +1,5 @@
 """A strict cluster client that sends a load: it follows redirects, and counts anything else as an error."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import defaultdict

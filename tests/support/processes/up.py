@@ -4,8 +4,6 @@ with UpProcess() as cluster:
     RedisCluster(host="127.0.0.1", port=cluster.port)
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

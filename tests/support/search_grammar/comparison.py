@@ -3,8 +3,6 @@
 A listed difference explains a disagreement only if both servers agree once the query is spelled so as to avoid it.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections import Counter
 from collections.abc import Callable

@@ -4,8 +4,6 @@ A query is a list of pieces. Where docs/search.md lists a difference from Redis 
 also has a spelling that avoids the difference.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 from collections.abc import Collection

@@ -1,7 +1,5 @@
 """Runs the test's clients and its operator as greenlets on one event loop, so that their code can simply block."""
 
-from __future__ import annotations
-
 import asyncio
 import traceback
 from collections.abc import Callable, Coroutine

@@ -1,7 +1,5 @@
 """A host's disk, whose jobs run late and which can lose power. Its files are real, but its fsyncs are only recorded."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

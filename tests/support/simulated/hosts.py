@@ -1,7 +1,5 @@
 """The machines of a generated cluster, and what the test needs of whatever runs their nodes."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Simulated connections that deliver a few bytes at a time, and that a test can inspect, stall or cut at any byte."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable
 from random import Random

@@ -1,7 +1,5 @@
 """Event loops on simulated time: one for each simulated process, all driven by one scheduler."""
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 import itertools

@@ -1,7 +1,5 @@
 """TCP between simulated processes, with latency, flow control, partitions and a name server."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import itertools

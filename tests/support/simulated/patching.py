@@ -1,7 +1,5 @@
 """Changes the product's code for the rest of this process, which plays one plan."""
 
-from __future__ import annotations
-
 import sys
 from importlib import import_module
 

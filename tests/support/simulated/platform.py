@@ -1,7 +1,5 @@
 """Runs whole nodes in this process, with simulated time, a simulated network and simulated disks."""
 
-from __future__ import annotations
-
 import itertools
 import logging
 import signal

@@ -1,7 +1,5 @@
 """In-process nodes that save RDB files."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from hashslot.node.protocol.resp import Verbatim

@@ -1,7 +1,5 @@
 """The product's `NodeServer` on a simulated event loop."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from functools import partial

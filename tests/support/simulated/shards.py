@@ -1,7 +1,5 @@
 """A world with cluster nodes that send each other requests, with delays and losses that a seed chooses."""
 
-from __future__ import annotations
-
 import asyncio
 import shlex
 from collections.abc import Callable

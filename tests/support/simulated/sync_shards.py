@@ -1,7 +1,5 @@
 """A synchronous cluster of whole nodes, on simulated time."""
 
-from __future__ import annotations
-
 import errno
 
 from hashslot.cluster.synchronous import in_sync_set

@@ -10,8 +10,6 @@ Each world has its own time, which stands still unless that world is advanced. F
 either engine, so that a test can observe and patch them. In a world with `is_native`, those of a `WireClient` do not.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import shutil

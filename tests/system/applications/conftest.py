@@ -1,7 +1,5 @@
 """Fixtures for application scenarios: RedisCluster clients in RESP2 and RESP3, and key names unique to each test."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Download and run parts of redis-py's own test suite."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Application scenarios with expiring keys: a cache, sessions and rate limits."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A live chat: messages are delivered by sharded pub/sub and stored in a stream, from which late joiners catch up."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Application scenarios that query collections: a leaderboard, nearby places, unique visitors and feature flags."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import Any

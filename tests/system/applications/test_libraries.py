@@ -7,8 +7,6 @@ selection. Without the variable only `DEFAULT_APPS` run, and `PLANNED_APPS` for 
 only if their environments are already cached.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import os

@@ -1,7 +1,5 @@
 """Application scenarios with concurrency control: a lock with a token and a TTL, and optimistic transactions."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Work queues: lists with a processing list per worker, and a stream consumer group in which one consumer crashes."""
 
-from __future__ import annotations
-
 import threading
 from collections import Counter
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 The tests come from redis-py's sdist, which is downloaded on first use and cached with the application environments.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

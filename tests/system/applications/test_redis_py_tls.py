@@ -4,8 +4,6 @@ They expect certificates in their source tree. One requires a newer version than
 `tests/system/interop/test_tls_nodes.py` covers the same case.
 """
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Asynchronous clients: redis-py's asyncio cluster client, coredis (anyio) and valkey-glide (Rust core)."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import subprocess

@@ -3,8 +3,6 @@
 The tests of one mode share a cluster, and each uses slots of its own.
 """
 
-from __future__ import annotations
-
 import re
 import subprocess
 import threading

@@ -1,7 +1,5 @@
 """Client-side caching with redis-py and node-redis, on a standalone server and on a cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

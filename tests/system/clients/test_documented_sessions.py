@@ -1,7 +1,5 @@
 """Replays terminal sessions exactly as the documentation shows them."""
 
-from __future__ import annotations
-
 import itertools
 import re
 import shlex

@@ -1,7 +1,5 @@
 """A new user's first steps, on real processes: the README's redis-py example, a failover and an exploration."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

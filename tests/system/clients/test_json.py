@@ -1,7 +1,5 @@
 """Every method of redis-py's json() in RESP2 and RESP3, standalone and in a cluster, and documents in a full sync."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path as FilePath

@@ -1,7 +1,5 @@
 """Applications keep running through migrations and failovers, helped by CLIENT MAINT_NOTIFICATIONS."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

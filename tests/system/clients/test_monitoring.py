@@ -1,7 +1,5 @@
 """Monitoring tools: the commands that they send, taken from their source code, are answered as by a real server."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import signal

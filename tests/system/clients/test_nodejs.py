@@ -1,7 +1,5 @@
 """Node.js clients: ioredis and node-redis, each driven by a script in tests/system/clients/node."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.processes.nodejs import run_script

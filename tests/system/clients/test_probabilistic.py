@@ -3,8 +3,6 @@
 redis-py must be able to parse every reply as it parses those of Redis 8.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

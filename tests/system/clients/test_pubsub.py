@@ -3,8 +3,6 @@
 Also checks that `client-output-buffer-limit pubsub` disconnects a slow subscriber without affecting the others.
 """
 
-from __future__ import annotations
-
 import socket
 import time
 from collections.abc import Iterator

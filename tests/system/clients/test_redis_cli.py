@@ -1,7 +1,5 @@
 """Common uses of redis-cli and redis-benchmark."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from pathlib import Path

@@ -4,8 +4,6 @@ One cluster is created, grown, resharded, broken, repaired and shrunk using only
 order. At the end the client must have seen no errors and lost no increments.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import threading

@@ -1,7 +1,5 @@
 """The cluster clients of redis-py and valkey-py: RESP2 and RESP3, the hiredis and Python parsers, bytes and text."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """redis-py's methods for the stream features of Redis 8.2 and 8.4, through RedisCluster on six nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Whole nodes and clusters that emulate a version: clients, the tools, and the traffic between nodes keep working."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -4,8 +4,6 @@ The disk is an image file in a second, outer file system, whose page cache is th
 one down without a flush loses whatever the inner one has not flushed. HASHSLOT_FAULTS=all makes 50 power losses.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import shutil

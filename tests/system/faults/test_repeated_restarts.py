@@ -1,7 +1,5 @@
 """The best copy of a shard wins after its real nodes have been killed and started in an unlucky order."""
 
-from __future__ import annotations
-
 import signal
 from pathlib import Path
 

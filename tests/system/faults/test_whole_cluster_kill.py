@@ -1,7 +1,5 @@
 """A cluster with AOFs loses no acknowledged write when all nodes are killed at once."""
 
-from __future__ import annotations
-
 import threading
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Plays generated plans until one of the limits is reached, and reports those that fail."""
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import secrets

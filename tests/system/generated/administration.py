@@ -1,7 +1,5 @@
 """The operator's view of the cluster, and the real `hashslot cluster` tool on the test's connections."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import Executor, Future

@@ -1,7 +1,5 @@
 """An operator who does what `hashslot cluster check --json` advises, and nothing else."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from random import Random

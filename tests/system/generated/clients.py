@@ -1,7 +1,5 @@
 """The clients that write keys. Each runs until the run ends, on hash tags of its own."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """An actor's connection to one node, on a simulated or a real event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections import deque

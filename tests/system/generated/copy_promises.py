@@ -8,8 +8,6 @@ that the better one lacks. A loss counts once a sync replaces the better copy, s
 excused.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ It goes by the log lines that match Redis's, the lists that the nodes hold, and 
 nothing of how nodes rank their copies. A file counts by what its node loads from it.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Collection, Iterable

@@ -1,7 +1,5 @@
 """The hosts of an operator plan: their settings and directories, and how their nodes are started."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ Its nodes are real processes, so a seed repeats the choices but not the timing. 
 the time. After each step, the keys must hold exactly the acknowledged ones, and the nodes must agree with the fixture.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 import traceback

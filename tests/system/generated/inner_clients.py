@@ -1,7 +1,5 @@
 """The clients of a plan with inner faults: scripts, transactions, function libraries, a queue of jobs and a subscriber."""
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import suppress
 from dataclasses import dataclass, field

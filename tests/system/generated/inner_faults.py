@@ -3,8 +3,6 @@
 A step sets a trap on a host, and waits for the clients' requests to spring it.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The plans whose faults strike inside commands and scripts of a synchronous cluster."""
 
-from __future__ import annotations
-
 from random import Random
 
 from tests.system.generated.plan import Features, Plan, choose_names, create_steps

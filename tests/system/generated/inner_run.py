@@ -7,8 +7,6 @@
 - A flipped bit or stale sectors in one copy of a shard lose nothing, also if all its nodes lose power during a write.
 """
 
-from __future__ import annotations
-
 from random import Random
 
 from greenlet import greenlet

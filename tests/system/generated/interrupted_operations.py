@@ -3,8 +3,6 @@
 A step that does not apply returns False. Steps look inside the nodes to choose their targets.
 """
 
-from __future__ import annotations
-
 import itertools
 from asyncio import Future
 from collections.abc import Iterator, Sequence

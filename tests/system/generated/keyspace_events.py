@@ -1,7 +1,5 @@
 """The client that subscribes to the keyspace events of its own commands, which must be the oracle's."""
 
-from __future__ import annotations
-
 from tests.support.simulated.actors import Finding
 from tests.support.simulated.hosts import Host
 from tests.system.generated.clients import Client

@@ -1,7 +1,5 @@
 """Takes one primary to its `maxmemory`: large reads must cost it no key, and writes only the keys that it reports."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from itertools import count
 from random import Random

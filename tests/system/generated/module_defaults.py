@@ -4,8 +4,6 @@ Each transaction changes the settings, writes, and changes them back. Replicas, 
 loads its AOF therefore apply the writes under other defaults, and must still hold the oracle's data.
 """
 
-from __future__ import annotations
-
 from itertools import chain
 
 from hashslot.node.settings.config import Config

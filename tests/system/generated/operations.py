@@ -3,8 +3,6 @@
 An operation that does not apply to the cluster as it is returns False.
 """
 
-from __future__ import annotations
-
 import signal
 from contextlib import closing
 from random import Random

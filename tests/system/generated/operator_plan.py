@@ -1,7 +1,5 @@
 """What a seed chooses for a plan in which an operator acts between the faults."""
 
-from __future__ import annotations
-
 from random import Random
 
 from msgspec.structs import replace

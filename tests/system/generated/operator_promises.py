@@ -7,8 +7,6 @@ A node on a restored directory may serve it in place of a stopped node with more
 no other shard can know better: no heartbeat has followed the later writes, or a node that got one has since crashed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 
 from msgspec.structs import replace

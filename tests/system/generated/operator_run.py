@@ -1,7 +1,5 @@
 """Plays a plan in which an operator acts between the faults, and repairs the cluster as `check` advises."""
 
-from __future__ import annotations
-
 import time
 from functools import partial
 from random import Random

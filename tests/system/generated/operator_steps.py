@@ -3,8 +3,6 @@
 A step that does not apply, or that the tool refuses, returns False. Steps look inside the nodes to choose their targets.
 """
 
-from __future__ import annotations
-
 import signal
 from random import Random
 

@@ -1,7 +1,5 @@
 """Plays a plan whose faults overlap, lets the cluster recover, and checks what it has kept."""
 
-from __future__ import annotations
-
 import itertools
 from functools import partial
 from random import Random

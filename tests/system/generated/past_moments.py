@@ -1,7 +1,5 @@
 """Keeps the oracle's data of random seconds, and requires that the nodes' files restore exactly that."""
 
-from __future__ import annotations
-
 import tempfile
 from contextlib import redirect_stdout
 from pathlib import Path

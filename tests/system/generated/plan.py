@@ -3,8 +3,6 @@
 Every client and operation has a seed of its own, so that removing one from a failing plan leaves the others' choices.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 from random import Random

@@ -1,7 +1,5 @@
 """Runs nodes as real processes, for what needs sockets: the native engine's own I/O, threads, and earlier versions."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -1,7 +1,5 @@
 """Checks that a cluster serves while faults last, and that it comes to rest after them. These look inside the nodes."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Collection
 from contextlib import closing

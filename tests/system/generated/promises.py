@@ -3,8 +3,6 @@
 A loss that is excused here is still a finding if the wrong copy has won (`copy_promises.py`).
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Collection, Iterator

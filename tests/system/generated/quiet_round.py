@@ -3,8 +3,6 @@
 Whichever of them survives must then serve. Unlike `progress.py`, this judge does not ask the nodes if they are eligible.
 """
 
-from __future__ import annotations
-
 import signal
 from contextlib import closing, suppress
 from random import Random

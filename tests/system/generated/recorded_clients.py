@@ -1,7 +1,5 @@
 """The clients of a plan whose faults overlap. They never repeat a request, and record each outcome for `promises.py`."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -3,8 +3,6 @@
 The templates of the comparison of the two engines are reused, without those whose replies depend on a node's history.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from random import Random
 from typing import Any

@@ -3,8 +3,6 @@
 Each starts on a healthy asynchronous cluster, and ends with all nodes running. One that does not apply returns False.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing, suppress
 from random import Random

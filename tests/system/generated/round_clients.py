@@ -1,7 +1,5 @@
 """The steps of an overlapping plan that bring their own clients, because the usual ones would miss the decisive moment."""
 
-from __future__ import annotations
-
 from random import Random
 
 from hashslot.cluster.slots import key_slot

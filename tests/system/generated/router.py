@@ -1,7 +1,5 @@
 """A cluster client that follows redirects, rejects errors that the manual does not allow, and compares with the oracle."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext

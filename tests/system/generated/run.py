@@ -1,7 +1,5 @@
 """Plays one plan of any kind in this process."""
 
-from __future__ import annotations
-
 import zlib
 from pathlib import Path
 from random import Random

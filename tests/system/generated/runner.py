@@ -1,7 +1,5 @@
 """Plays plans in worker processes, and reduces those that fail."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Takes a safeguard out of the simulated nodes, to show that the generated test notices its absence."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 from deploy.image import members

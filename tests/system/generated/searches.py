@@ -1,7 +1,5 @@
 """The clients whose queries cover all shards. Each alone writes what it queries, so every reply must equal the oracle's."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Plays a plan whose operations follow each other, and compares the cluster with the oracle at its end."""
 
-from __future__ import annotations
-
 from random import Random
 
 from hashslot.cluster.slots import key_slot

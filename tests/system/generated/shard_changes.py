@@ -3,8 +3,6 @@
 A step that does not apply returns False. Steps look inside the nodes to choose their targets.
 """
 
-from __future__ import annotations
-
 from random import Random
 
 from hashslot.cluster.slots import key_slot

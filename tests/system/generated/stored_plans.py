@@ -1,7 +1,5 @@
 """Plans as files. Unlike a seed, a stored plan keeps its features and steps when the generator changes."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -4,8 +4,6 @@ A message may be missing only if the publisher's or the subscriber's node was ab
 has notified the subscriber that its shard subscription has ended.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Which syncs the judge of copies reports."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Fixed seeds of the generated test, and checks of the test itself. `python -m tests.system.generated` plays new seeds."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """The judge of overlapping faults excuses only the losses that the manual describes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The stored plans that have found faults, and the files that hold them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Generated plans that start on the last release, and replace one node at a time while the clients run."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The generated test notices when a safeguard is taken out. Each plan here has only the steps that this takes."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

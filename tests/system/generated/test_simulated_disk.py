@@ -1,7 +1,5 @@
 """A simulated power loss reaches each state that the model of the disk allows, and no other."""
 
-from __future__ import annotations
-
 import itertools
 import os
 from contextlib import closing

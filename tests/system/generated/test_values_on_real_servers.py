@@ -1,7 +1,5 @@
 """Real servers load the values that generated requests leave behind. HASHSLOT_FUZZ_SEED sets the random seed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from random import Random

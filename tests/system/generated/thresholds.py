@@ -1,7 +1,5 @@
 """Shrinks the sizes above which a node works in several steps, so that the clients' small values take those paths."""
 
-from __future__ import annotations
-
 from random import Random
 
 from hashslot.node.migration.jobs import SlotMigrations

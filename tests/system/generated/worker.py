@@ -3,8 +3,6 @@
 A fork starts with the same state every time, so that a plan on simulated time replays exactly.
 """
 
-from __future__ import annotations
-
 import faulthandler
 import gc
 import os

@@ -4,8 +4,6 @@ The oracle is a standalone node that nothing disturbs. It gets each request afte
 see the same time, the wall clock moves only while no request is between the two.
 """
 
-from __future__ import annotations
-
 import math
 import signal
 import ssl

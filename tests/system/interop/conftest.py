@@ -1,7 +1,5 @@
 """A shared mixed cluster for the tests in this directory. Tests must leave it as they found it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

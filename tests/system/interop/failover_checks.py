@@ -1,7 +1,5 @@
 """Failovers that any mix of servers must pass."""
 
-from __future__ import annotations
-
 import signal
 
 from tests.support.processes.cluster import ProcessCluster, key_in_shard

@@ -1,7 +1,5 @@
 """A cluster of hashslot, Redis and Valkey, and the views that its nodes must agree on."""
 
-from __future__ import annotations
-
 import itertools
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Fill a primary, attach a replica, and compare their data."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.support.processes.servers import ServerProcess

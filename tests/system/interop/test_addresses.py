@@ -4,8 +4,6 @@ The tests record how redis-py, ioredis and redis-cli handle each endpoint type; 
 9.1. Nodes listen on 127.0.0.x, all of which are loopback addresses on Linux.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

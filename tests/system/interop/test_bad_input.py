@@ -4,8 +4,6 @@ All tests share one node (in cluster mode, with a password and one other member)
 next.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import random

@@ -3,8 +3,6 @@
 These run in real time. They poll with a deadline instead of sleeping for a fixed time.
 """
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Iterator
 from contextlib import ExitStack

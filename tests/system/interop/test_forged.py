@@ -3,8 +3,6 @@
 Also checks that a primary that was suspended (SIGSTOP) during a failover does not acknowledge the writes queued at it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

@@ -1,7 +1,5 @@
 """Function libraries pass between hashslot, Redis and Valkey in full syncs, the replication stream and RDB files."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A large value of every type keeps its whole state wherever it is copied to."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Iterable
 from pathlib import Path

@@ -4,8 +4,6 @@ Two nodes have two connections, one opened by each, so a message sent first on o
 side is only the state machine, and the test decides when its messages are sent.
 """
 
-from __future__ import annotations
-
 import socket
 import time
 from pathlib import Path

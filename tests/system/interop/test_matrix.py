@@ -9,8 +9,6 @@ For the rest, see `test_mixed_cluster` (MEET, REPLICATE, manual slot moves), `te
 does not read.
 """
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Iterator
 from pathlib import Path

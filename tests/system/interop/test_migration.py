@@ -4,8 +4,6 @@ Migrated slots must keep every type, every TTL and every write acknowledged duri
 migration must not be visible on the target. The tests run in real time and poll with a deadline.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 import signal

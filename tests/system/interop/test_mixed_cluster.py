@@ -4,8 +4,6 @@ The nodes meet, agree on slots, redirect to each other, replicate across servers
 return. The tests run in real time, and poll with a deadline instead of sleeping for a fixed time.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Requests that Valkey 9 or Redis 8.10 have added, and tokens that end at a NUL byte, on real processes."""
 
-from __future__ import annotations
-
 import signal
 
 import pytest

@@ -1,7 +1,5 @@
 """Generated sequences of operators' commands change the owners and epochs that hashslot shows as they do on real servers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from typing import NamedTuple

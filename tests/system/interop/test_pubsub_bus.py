@@ -4,8 +4,6 @@ A plain message reaches the subscribers on every node once, and a sharded messag
 subscribers are notified when the slot moves to another shard. The tests run in real time and poll with a deadline.
 """
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

@@ -1,7 +1,5 @@
 """Replication and clustering with redis-server 8.8, which supports hash field expiry but does not announce its version."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

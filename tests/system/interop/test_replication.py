@@ -1,7 +1,5 @@
 """Replication between hashslot and Redis or Valkey processes, in both directions and in real time."""
 
-from __future__ import annotations
-
 import itertools
 import random
 import shutil

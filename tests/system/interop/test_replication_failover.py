@@ -2,8 +2,6 @@
 in either direction.
 """
 
-from __future__ import annotations
-
 import threading
 from pathlib import Path
 from typing import Any

@@ -2,8 +2,6 @@
 exactly when it is safe.
 """
 
-from __future__ import annotations
-
 import shutil
 import signal
 import socket

@@ -4,8 +4,6 @@ Every type can be moved, replies match Redis's, a slow target blocks no other cl
 After a failover in the middle of a move, `redis-cli --cluster fix` repairs the cluster.
 """
 
-from __future__ import annotations
-
 import itertools
 import signal
 import socket

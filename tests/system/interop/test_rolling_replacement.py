@@ -4,8 +4,6 @@ No acknowledged write may be lost, and redis-py's cluster client, which follows 
 The test uses real processes and never sleeps for a fixed time.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

@@ -4,8 +4,6 @@ Redis 8 and Valkey cannot share a cluster: Valkey mistakes the secret in Redis 8
 clients to it.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """TLS on one or two nodes, compared with real servers."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import socket

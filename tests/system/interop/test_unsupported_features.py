@@ -5,8 +5,6 @@ refuses the key, which stays on the source. The in-process counterparts are `tes
 and `tests/node/migration/test_key_migration.py`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack
 from typing import Any

@@ -1,7 +1,5 @@
 """Three primaries between which tests migrate slots."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -11,8 +11,6 @@
   until the page starts another one on the same port. Any other such command gets its Ctrl-C at once.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pty

@@ -1,7 +1,5 @@
 """The shell blocks of each user page run as printed. A page has its own network namespace, so its ports are free."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """The server states and ways of calling that `test_admission.py` combines, and a driver that plays them on a server."""
 
-from __future__ import annotations
-
 import hashlib
 import socket
 from collections.abc import Iterator, Sequence

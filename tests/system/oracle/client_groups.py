@@ -1,7 +1,5 @@
 """Play a scenario of several clients on a real server and on a node, and compare what each client receives."""
 
-from __future__ import annotations
-
 from collections.abc import Container
 from itertools import groupby
 

@@ -5,8 +5,6 @@
 The requests come from the `TABLES` of the tests in this directory.
 """
 
-from __future__ import annotations
-
 import importlib
 from collections import Counter
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """Fixtures for the oracle tests: real servers, started once per session, and an `Oracle` for each server and protocol."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack
 

@@ -1,7 +1,5 @@
 """Helpers for replies that contain doubles. Redis 7.0 prints 17 digits; Redis 7.2 and Valkey print the shortest form."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hashslot.node.text.numbers import format_double, parse_double

@@ -1,7 +1,5 @@
 """Hypothesis settings for generated sequences: a fixed number of examples from this run's seed, and no example database."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

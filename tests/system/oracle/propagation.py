@@ -1,7 +1,5 @@
 """A helper for the tests of each data type that compares our propagation with a real server's, request by request."""
 
-from __future__ import annotations
-
 import time
 
 from tests.support.harness import Harness

@@ -1,7 +1,5 @@
 """The real servers that the tests of a session share."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 
 from tests.support.oracle.oracle import start_reference_server

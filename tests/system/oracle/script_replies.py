@@ -1,7 +1,5 @@
 """Compare the replies of scripts, whose errors differ in wording between servers."""
 
-from __future__ import annotations
-
 import re
 
 from tests.support.oracle.oracle import Oracle

@@ -1,7 +1,5 @@
 """How to compare the replies of set commands, whose order is not defined."""
 
-from __future__ import annotations
-
 from tests.support.oracle.oracle import sort_reply
 from tests.support.oracle.replies import ReplyTree
 

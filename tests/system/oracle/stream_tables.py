@@ -1,7 +1,5 @@
 """Compare a table of stream requests, one per line, with a real server."""
 
-from __future__ import annotations
-
 from tests.support.oracle.oracle import KnownDifference, Oracle, split_arguments
 from tests.support.oracle.streams import mask_times
 

@@ -3,8 +3,6 @@
 `HASHSLOT_ORACLE_PAIRS=100000 pytest --timeout 0 tests/system/oracle/test_acl.py` checks that many (user, request) pairs.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import re

@@ -5,8 +5,6 @@ that need a connection or a round trip per call, get a seeded sample of the scri
 engine that the tests use, and CI runs this directory on both.
 """
 
-from __future__ import annotations
-
 import os
 import random
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Compare the array commands with redis-server 8.8."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """CLUSTER compared with real servers: replies of a fresh node, redirects, and COMMAND INFO metadata."""
 
-from __future__ import annotations
-
 import random
 import re
 from collections.abc import Iterator

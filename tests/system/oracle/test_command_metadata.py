@@ -1,7 +1,5 @@
 """Compare the metadata of the string and hash commands with redis-server 7.0 and valkey-server 9.1."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

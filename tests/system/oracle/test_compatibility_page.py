@@ -1,7 +1,5 @@
 """Check that docs/internals/compatibility.md reflects the current replies of the real servers and of our node."""
 
-from __future__ import annotations
-
 from tests.system.oracle import compatibility_page
 
 

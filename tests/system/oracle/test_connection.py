@@ -1,7 +1,5 @@
 """Compare the connection and CLIENT commands with the real servers: replies, errors and the order of validation."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

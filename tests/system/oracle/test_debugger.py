@@ -1,7 +1,5 @@
 """Compare the Lua debugger's whole output with redis-server's, from the first line to the script's reply."""
 
-from __future__ import annotations
-
 import re
 from contextlib import closing
 from textwrap import dedent

@@ -1,7 +1,5 @@
 """Compare function libraries with the real servers: loading, rejecting, calling and listing them."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.oracle.oracle import Oracle

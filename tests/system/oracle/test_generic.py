@@ -1,7 +1,5 @@
 """Compare the generic key commands with the real servers: replies, errors, order of validation, state and propagation."""
 
-from __future__ import annotations
-
 import random
 import time
 

@@ -1,7 +1,5 @@
 """Compare the geo commands with the real servers, using request tables and random maps. The result order is compared too."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Compare hash field expiry with valkey-server 9.1 and redis-server 8.8."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.oracle.oracle import Oracle

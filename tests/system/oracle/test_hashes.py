@@ -1,7 +1,5 @@
 """Compare the hash commands with the real servers. Each line of a table is one request."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.node.types import get_encoding

@@ -1,7 +1,5 @@
 """Compare HyperLogLog with the real servers. The stored bytes must match, not only the counts."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Compare the list commands with the real servers, using request tables (one request per line) and generated sequences."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -2,8 +2,6 @@
 still run.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.oracle.oracle import Oracle

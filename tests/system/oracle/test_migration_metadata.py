@@ -3,8 +3,6 @@
 MIGRATE's replies are compared in tests/system/interop/test_resharding.py. CLUSTER SLOT-STATS is tested in tests/node/stats.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.node.assembly.node import COMMANDS

@@ -1,7 +1,5 @@
 """Replies that depend on the state of a node or a connection. Each test also runs on real servers, which validates it."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import ExitStack
 

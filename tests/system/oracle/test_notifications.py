@@ -4,8 +4,6 @@ Each scenario starts with an empty server. After every line, a subscriber to all
 both sides. Commands that our node does not implement are skipped.
 """
 
-from __future__ import annotations
-
 import random
 import time
 from collections.abc import Iterator

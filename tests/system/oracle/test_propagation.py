@@ -1,7 +1,5 @@
 """Check that we propagate the same commands as redis-server 7.0 sends to its own replicas."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Send the same bytes to redis-server 7.0 and to a hashslot process. The replies and the disconnects must match."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import time

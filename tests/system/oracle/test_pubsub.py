@@ -4,8 +4,6 @@ A scenario is a table. The line `A2: SUBSCRIBE a | PING` makes client A, which u
 write. After each line, everything that any client received is compared. A client connects when it is first named.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.node.commands.pubsub import commands as pubsub

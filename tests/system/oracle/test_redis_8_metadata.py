@@ -1,7 +1,5 @@
 """Compare the metadata of the commands that were added after Redis 7.2 with redis-server 8.8."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.node.commands.cluster import trimslots

@@ -1,7 +1,5 @@
 """Requests that Redis 7.0 or Valkey answers differently from Redis 8.8, and for which a node follows Redis 8.8."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.harness import Harness

@@ -3,8 +3,6 @@
 Valkey's errors omit the script's name and use its own product name. Both are normalized before comparing.
 """
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -8,8 +8,6 @@ seed in its header; set HASHSLOT_ORACLE_SEED to repeat a run. For a longer run:
 A failure is reported with the shortest sequence found that still reproduces it.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Sequence
 

@@ -1,7 +1,5 @@
 """Compare the server commands with the real servers: errors, digests, INFO fields and COMMAND metadata."""
 
-from __future__ import annotations
-
 import random
 import re
 import time

@@ -1,7 +1,5 @@
 """Compare sets with the real servers: generated sequences, propagation, memory usage and command metadata."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Compare SORT and SORT_RO with the real servers, using request tables and generated sequences."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

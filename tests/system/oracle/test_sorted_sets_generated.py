@@ -3,8 +3,6 @@
 `test_strings_hashes_generated.py` explains how to set the seed and the number of sequences.
 """
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Compare the metadata of the sorted set and geo commands with both servers, and their propagation with redis-server 7.0."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

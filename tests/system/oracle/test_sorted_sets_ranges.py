@@ -1,7 +1,5 @@
 """Compare sorted set ranges and set operations with the real servers. Each line of a table is one request."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.oracle.oracle import KnownDifference, Oracle, check_replies

@@ -1,7 +1,5 @@
 """Compare how streams are stored with the real servers: radix tree nodes, digests and DUMP payloads."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """Generated sequences of stream commands. Replies and state must match those of the real servers."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Compare consumer groups with the real servers: lag, the creation of consumers, and XNACK."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """Compare idempotent XADD (IDMP and IDMPAUTO) with redis-server 8.8."""
 
-from __future__ import annotations
-
 import time
 
 from tests.support.harness import Harness

@@ -1,7 +1,5 @@
 """Compare the metadata, key positions and arguments of the stream commands with the real servers."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Check that stream commands are propagated to replicas as the real servers propagate them."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.harness import Harness

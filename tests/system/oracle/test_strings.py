@@ -1,7 +1,5 @@
 """Compare the commands for whole strings with the real servers. Each line of a table is one request."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -4,8 +4,6 @@ Runs HASHSLOT_ORACLE_EXAMPLES sequences (default 40) per server and protocol. py
 HASHSLOT_ORACLE_SEED to repeat a run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hypothesis import given

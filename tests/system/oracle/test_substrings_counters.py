@@ -1,7 +1,5 @@
 """Compare the substring and counter commands with the real servers. Each line of a table is one request."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.oracle.oracle import Oracle, check_replies

@@ -1,7 +1,5 @@
 """Compare client-side caching (CLIENT TRACKING) over sockets, with scenarios like those in `test_pubsub.py`."""
 
-from __future__ import annotations
-
 import random
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Compare vector sets with redis-server 8.8: replies, filter expressions, and DUMP payloads in both directions."""
 
-from __future__ import annotations
-
 import random
 from array import array
 

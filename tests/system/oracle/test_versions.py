@@ -4,8 +4,6 @@ Each request goes to the real server, to a node's process, which has the native 
 this process, which runs only Python's handlers. Versions other than Redis 7.0, 8 and Valkey 9.1 are optional.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager

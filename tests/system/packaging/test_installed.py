@@ -1,7 +1,5 @@
 """hashslot works when installed outside the checkout, from a wheel, an sdist or a git URL."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Each start command in the README, the installation guide and the tutorials brings up six nodes from a fresh clone."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

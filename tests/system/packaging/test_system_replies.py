@@ -1,7 +1,5 @@
 """The replies that `check_any_system.py` expects are Redis's, and both engines give them in an 8-bit locale."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The requests that created the data in the stored files. The tests replay them to get the expected values."""
 
-from __future__ import annotations
-
 YEAR_2100_MS = 4_102_444_800_000
 
 STANDALONE: list[list[object]] = [

@@ -5,8 +5,6 @@ The files in `of_0_1_0` were written by version 0.1.0 on the Python engine. `has
 `contents.CLUSTER` and Ctrl-C. The files are unmodified; logs and lock files were left out.
 """
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

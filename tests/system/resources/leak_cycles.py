@@ -3,8 +3,6 @@
 Those of a command with keys come from its syntax, and from the templates of the comparison of the two engines.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from random import Random

@@ -5,8 +5,6 @@
 It writes files to the working directory. The memory is that of the whole process, so it includes Lua's and the replica's.
 """
 
-from __future__ import annotations
-
 from tests.support.engines.fake_time import CLOCK
 
 if __name__ == "__main__":

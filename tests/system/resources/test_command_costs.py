@@ -1,7 +1,5 @@
 """On a real node, the rows of the command table stay on the fast path, and within the memory that the manual asks for."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

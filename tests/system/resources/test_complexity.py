@@ -1,7 +1,5 @@
 """No command's instructions grow faster with the data than it declares, or at all with clients that it does not concern."""
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Memory does not grow while a node repeats a cycle of requests that leaves its data as it was (`leak_cycles.py`)."""
 
-from __future__ import annotations
-
 import json
 import os
 import platform

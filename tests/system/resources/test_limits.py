@@ -3,8 +3,6 @@
 Cost is measured as the node's CPU time, which does not depend on the load of the machine.
 """
 
-from __future__ import annotations
-
 import re
 import resource
 import socket

@@ -1,7 +1,5 @@
 """Under `maxmemory`, a real node holds as many keys as Redis, and its process stays close to the limit."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """No application mix takes many more instructions than it did, so one idiomatic line cannot cost a factor unnoticed."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

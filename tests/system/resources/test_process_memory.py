@@ -4,8 +4,6 @@
 prints the results.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import socket

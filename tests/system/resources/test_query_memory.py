@@ -1,7 +1,5 @@
 """On a real node that is close to `maxmemory`, a long read neither evicts keys nor makes writes fail."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

@@ -1,7 +1,5 @@
 """Plays generated backups and restores until the time is up, and reports those that fail."""
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import secrets

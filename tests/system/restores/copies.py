@@ -1,7 +1,5 @@
 """Runs of `restore` from a running server, with and without `--follow`."""
 
-from __future__ import annotations
-
 import signal
 from itertools import count
 

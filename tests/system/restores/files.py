@@ -1,7 +1,5 @@
 """Runs of `backup`, and of `restore` from a backup or from a server's directory."""
 
-from __future__ import annotations
-
 import signal
 
 from tests.support.faults.clocks import pass_second

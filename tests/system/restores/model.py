@@ -1,7 +1,5 @@
 """The data that a server should have, and the judge. They use only redis-py, and nothing of hashslot."""
 
-from __future__ import annotations
-
 import time
 from copy import deepcopy
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Runs of `restore --until` on the files of a cluster."""
 
-from __future__ import annotations
-
 import subprocess
 import time
 

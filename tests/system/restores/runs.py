@@ -1,7 +1,5 @@
 """Plays the run that a seed chooses. Real processes take part, so a seed gives the same events, but not the same timing."""
 
-from __future__ import annotations
-
 from tests.system.restores.copies import CopyRun
 from tests.system.restores.files import play_backup, play_server_directory
 from tests.system.restores.past import PastRun

@@ -1,7 +1,5 @@
 """The servers and the commands of one run."""
 
-from __future__ import annotations
-
 import signal
 import time
 from contextlib import ExitStack

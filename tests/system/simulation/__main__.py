@@ -7,8 +7,6 @@ happened, including lost acknowledged writes. With --by-kind, each kind of fault
 depend on the number of processes (--jobs).
 """
 
-from __future__ import annotations
-
 import gc
 import multiprocessing
 import sys

@@ -1,7 +1,5 @@
 """Deliberately broken safety rules, to check that the simulation detects them. Each patches the real state machine."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ The copy makes two things explicit that mypyc cannot infer: constants are marked
 becomes a plain class with the methods that msgspec would generate. Flags are tested as integers. The logic is unchanged.
 """
 
-from __future__ import annotations
-
 import ast
 import hashlib
 import re

@@ -1,7 +1,5 @@
 """A synchronous cluster as a fixture, and the seed in the report of each failed simulation test."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.checked_world import CheckedWorld

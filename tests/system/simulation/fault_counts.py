@@ -1,7 +1,5 @@
 """The counters of a fault run."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 

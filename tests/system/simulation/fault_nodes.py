@@ -4,8 +4,6 @@ Clients are served through the same guard as real connections (`node/replies/gat
 clients' values, each of which encodes its slot (`slot_of`), and negative markers where a whole slot was dropped.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field

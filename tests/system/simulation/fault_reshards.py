@@ -3,8 +3,6 @@
 Atomic migrations need whole nodes, and are left to the generated test.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from random import Random

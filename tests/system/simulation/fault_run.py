@@ -16,8 +16,6 @@ before it is saved, and epochs never decrease. This module adds these invariants
 - No epoch is ever adopted from a node that is not a member.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from hashslot.cluster.failover.failover_state import ChallengeStage, DataOrigin

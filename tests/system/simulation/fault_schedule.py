@@ -1,7 +1,5 @@
 """Derive a fault run from a seed: the cluster, the faults and their times. The same seed gives exactly the same run."""
 
-from __future__ import annotations
-
 import traceback
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The kinds of fault in a fault run. Each function injects one fault, which ends by itself or with the run."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial

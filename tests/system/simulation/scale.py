@@ -9,8 +9,6 @@ core: 1,000 nodes take ten minutes and 6 GB with `--settles-ms 100 --watched-ms 
 options.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 import time

@@ -1,7 +1,5 @@
 """Views of one shard of a simulated cluster."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -4,8 +4,6 @@ Each slot is one list. A crash takes a node's data only if another member of its
 promise depends on that.
 """
 
-from __future__ import annotations
-
 from hashslot.cluster.startup.saved_state import SavedState
 from hashslot.cluster.synchronous import in_sync_set
 from hashslot.gossip.sync_status import SyncStage, VoterList

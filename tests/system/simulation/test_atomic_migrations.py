@@ -3,8 +3,6 @@
 The slot moves from C, which has no replica, to ME, whose replica is D.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.cluster.resharding.migration import JobAction, Stage

@@ -1,7 +1,5 @@
 """Which copy a shard keeps after restarts (`cluster/failover/copies.py` and `restarts.py`)."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.cluster.failover.manual_failover import FailoverMode

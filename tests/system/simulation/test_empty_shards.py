@@ -1,7 +1,5 @@
 """CLUSTER REPLICATE NO ONE, and failovers in shards without slots."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.cluster import epochs, roles

@@ -1,7 +1,5 @@
 """Simulated failovers: which replica is promoted, how soon and with which data, and that no vote or slot is given twice."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import pytest

@@ -1,7 +1,5 @@
 """Failure detection: FAIL spreads quickly, needs a majority, and is cleared when the node recovers."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -3,8 +3,6 @@
 `python -m tests.system.simulation --seeds 1000` runs many more. The seeds with which it has found bugs are listed below.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import nullcontext
 

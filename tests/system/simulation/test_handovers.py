@@ -1,7 +1,5 @@
 """The rules of docs/internals/ownership.md, each in the scenario that needs it. `test_rules.py` disables them in turn."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.cluster.failover.manual_failover import FailoverMode

@@ -1,7 +1,5 @@
 """A partition hides an election's winner from one of its voters. Only the winner's side may go on."""
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 import pytest

@@ -1,7 +1,5 @@
 """Nodes find each other by hostname after all their addresses have changed, and trust no DNS answer."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

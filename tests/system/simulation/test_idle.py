@@ -1,7 +1,5 @@
 """Skipped ticks (`cluster/idle.py`) and pings (`gossip/heartbeats.py`) must not delay a failover or raise a suspicion."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -4,8 +4,6 @@ The clients in these tests go through the same guard as real connections (`node/
 clock.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """Leases under unequal and changing node timeouts. `test_rules.py` checks that each safety test fails without its rule."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.cluster.failover.manual_failover import FailoverMode

@@ -1,7 +1,5 @@
 """Nodes that start with an empty directory or shortened files (`startup/inquiry.py`, `failover/restarts.py`)."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

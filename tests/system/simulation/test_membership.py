@@ -1,7 +1,5 @@
 """Cluster membership: nodes meet, converge, are forgotten, change address and rejoin."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """A synchronous cluster stays so until an operator turns the mode off, which can be undone at any time."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Nodes of a synchronous shard that restart on an older copy of their directory (`synchronous/positions.py`)."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.cluster.failover.manual_failover import FailoverMode

@@ -1,7 +1,5 @@
 """Failover also works on overloaded machines, where processes run briefly and then freeze for longer."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.simulation.nodes import SimNode

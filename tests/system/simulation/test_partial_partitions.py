@@ -1,7 +1,5 @@
 """The slots are served while a partial partition lasts, if a majority and a node of every shard reach each other."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """A restarted primary serves as soon as answers show that it may, and no sooner."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.cluster.events import Persist

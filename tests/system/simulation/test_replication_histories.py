@@ -4,8 +4,6 @@ A replica with a high offset from another shard, or from a discarded history, mu
 data.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.cluster.failover.failover_state import DataOrigin

@@ -1,7 +1,5 @@
 """The shortcuts of `cluster/routine.py` give the same effects and the same state as full steps."""
 
-from __future__ import annotations
-
 import re
 from functools import partial
 from unittest.mock import patch

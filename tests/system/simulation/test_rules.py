@@ -1,7 +1,5 @@
 """A test whose docstring states a safety rule must fail while that rule is disabled."""
 
-from __future__ import annotations
-
 import ast
 import importlib
 import inspect

@@ -1,7 +1,5 @@
 """The cluster bus in large clusters: traffic, failure detection time, and one node's work with a thousand peers."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Slot ownership: claims spread, the higher epoch wins, losers replicate winners, and restarts preserve the state."""
 
-from __future__ import annotations
-
 from functools import reduce
 from itertools import pairwise
 from operator import or_

@@ -1,7 +1,5 @@
 """A synchronous shard has one serving primary, even if its nodes have outdated views of each other."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.cluster.failover import lease

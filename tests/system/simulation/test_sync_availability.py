@@ -1,7 +1,5 @@
 """Routine operations do not make a synchronous shard wait, and a shard that waits says why. On simulated time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from unittest.mock import patch
 

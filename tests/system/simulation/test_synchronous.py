@@ -1,7 +1,5 @@
 """The rules of synchronous replication, on simulated time. `test_rules.py` checks that each fails without its rule."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import pytest

@@ -1,7 +1,5 @@
 """The list of voters, while shards come and go. `test_rules.py` checks that each safety test fails without its rule."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from unittest.mock import patch
 

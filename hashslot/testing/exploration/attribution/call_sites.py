@@ -4,8 +4,6 @@ Their methods are wrapped only while a block is traced, and only to observe. The
 they see the stack on which the coroutine is created, even if another task runs it.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import re

@@ -1,7 +1,5 @@
 """Finds the `except` clauses on the path of a client's error. Performs I/O through `syntax.py`."""
 
-from __future__ import annotations
-
 import ast
 import builtins
 import inspect

@@ -4,8 +4,6 @@ Its line is the same for unrelated requests, so the caller is part of a finding.
 requests of a session, because an accepted finding must be the same with any selection of tests.
 """
 
-from __future__ import annotations
-
 import ast
 import functools
 from collections.abc import Iterator, Sequence, Set

@@ -1,7 +1,5 @@
 """Finds the thread, and the line of the test, from which a client's call comes."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import threading

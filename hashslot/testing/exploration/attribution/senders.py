@@ -1,7 +1,5 @@
 """Separates the requests of an application from those with which a test prepares and checks data. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from enum import IntEnum
 

@@ -1,7 +1,5 @@
 """Finds the syntax around a line of the application. Performs I/O: reads source files."""
 
-from __future__ import annotations
-
 import ast
 import functools
 import linecache

@@ -4,8 +4,6 @@ An error's traceback grows until a handler catches it. Keeping the error would k
 delay their destructors. So its traceback is read when the error is destroyed, or else at the end of the block.
 """
 
-from __future__ import annotations
-
 import inspect
 import traceback
 import weakref

@@ -1,7 +1,5 @@
 """Wraps methods of redis-py and valkey-py for a while, beside the test's own mocks and instrumentation."""
 
-from __future__ import annotations
-
 import functools
 import inspect
 import sys

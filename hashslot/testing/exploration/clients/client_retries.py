@@ -5,8 +5,6 @@ Their settings are replaced where they are read, which includes existing clients
 Only redis-py 3 has no such loop for connection errors, so its calls are repeated here.
 """
 
-from __future__ import annotations
-
 import copy
 import inspect
 from collections.abc import Callable, Iterator

@@ -4,8 +4,6 @@ They come from the client that receives a command, and not from the connection t
 their commands later, and in another order. A test may have replaced any attribute, so an unexpected value means "unknown".
 """
 
-from __future__ import annotations
-
 import functools
 import inspect
 import sys

@@ -5,8 +5,6 @@ closes the connection whose reply it withholds, and the client's read raises a t
 If the caller's `asyncio.timeout` or `wait_for` would expire first, that is made to expire instead.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import threading

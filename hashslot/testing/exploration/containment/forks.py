@@ -3,8 +3,6 @@
 An injected error can skip the child's `os._exit`. The child would then heal its parent's fault, and become a second session.
 """
 
-from __future__ import annotations
-
 import os
 import traceback
 from contextlib import suppress

@@ -4,8 +4,6 @@ An exception keeps a run's objects alive until the garbage collector finds them.
 do so in the middle of another run.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 import threading

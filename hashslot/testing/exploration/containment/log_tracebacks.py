@@ -3,8 +3,6 @@
 hashslot installs rich. structlog then takes seconds to log an injected error, which wastes a budget and looks like a hang.
 """
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager, nullcontext
 
 from hashslot.testing.exploration.clients.client_patches import find_imported_module, wrap_methods

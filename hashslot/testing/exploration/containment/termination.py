@@ -1,7 +1,5 @@
 """Lets SIGTERM, as CI sends it at a time limit, end an exploration as Ctrl-C does: with the findings so far."""
 
-from __future__ import annotations
-
 import os
 import signal
 import threading

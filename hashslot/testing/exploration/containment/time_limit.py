@@ -4,8 +4,6 @@ pytest-timeout and many applications use SIGALRM, so this uses another signal. W
 the exception is raised only once a blocking call has returned.
 """
 
-from __future__ import annotations
-
 import _thread
 import signal
 import threading

@@ -1,7 +1,5 @@
 """The file of accepted findings, which has one `FindingId` per line. Performs I/O: that file."""
 
-from __future__ import annotations
-
 from collections.abc import Set
 from pathlib import Path
 

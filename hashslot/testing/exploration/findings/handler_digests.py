@@ -4,8 +4,6 @@ The digest comes from the syntax tree, which has no layout and no comments. `ast
 because their results depend on Python's version.
 """
 
-from __future__ import annotations
-
 import ast
 import hashlib
 

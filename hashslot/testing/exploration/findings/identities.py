@@ -8,8 +8,6 @@ A failure also depends on the handler that has caught the client's error, so it 
 itself crashes, the request does not matter, and the crashing statement takes its place.
 """
 
-from __future__ import annotations
-
 import ast
 import linecache
 import re

@@ -1,7 +1,5 @@
 """Masks the parts of a key that may differ between runs, so that the rest can identify a finding. No I/O."""
 
-from __future__ import annotations
-
 import re
 from urllib.parse import quote
 

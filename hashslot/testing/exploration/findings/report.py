@@ -1,7 +1,5 @@
 """Describes the findings of an exploration. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from typing import Literal, NamedTuple
 

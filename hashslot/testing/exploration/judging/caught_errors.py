@@ -4,8 +4,6 @@ A test that collects its workers' errors, or expects another exception, turns th
 The application has passed that error on all the same.
 """
 
-from __future__ import annotations
-
 import traceback
 from collections.abc import Iterator
 from contextlib import suppress

@@ -4,8 +4,6 @@ A client library repeats the same bytes. An application builds the request again
 repeat is recognized by its effect.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from math import isclose
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Finds damage that needs no assertion, by comparing a run with the run without faults. No I/O."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field

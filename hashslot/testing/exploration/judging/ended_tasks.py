@@ -3,8 +3,6 @@
 Such an error never reaches the test, which then hangs or fails an assertion for no visible reason.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Iterator

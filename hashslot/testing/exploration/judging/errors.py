@@ -4,8 +4,6 @@ Libraries wrap a client's error in their own, and task groups collect several. S
 each member of a group, with its causes. A fault explains the exception if it explains every chain.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Iterator
 from subprocess import CalledProcessError

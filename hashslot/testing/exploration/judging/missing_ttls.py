@@ -1,7 +1,5 @@
 """Finds the keys that a fault has left without the TTL that they have in the run without faults. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 

@@ -4,8 +4,6 @@ Most writes need not be atomic, and on a cluster many cannot be. So a pair count
 lists something. A record without its index entry, or an element in two collections, can still be repaired.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from typing import Literal

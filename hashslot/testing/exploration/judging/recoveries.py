@@ -1,7 +1,5 @@
 """Finds the mistakes that an application makes when it recovers from a failed request. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Literal
 

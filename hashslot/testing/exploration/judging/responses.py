@@ -3,8 +3,6 @@
 No exception crosses those boundaries. A status of 500 or more, or an exit status above 0, passes an error on instead.
 """
 
-from __future__ import annotations
-
 import inspect
 import os
 import subprocess

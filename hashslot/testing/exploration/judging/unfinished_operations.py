@@ -4,8 +4,6 @@ The error usually ends the test, so no assertion sees that damage. The run witho
 have released a lock, or stored what an earlier write has taken away. `paired_writes.py` defines those pairs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 

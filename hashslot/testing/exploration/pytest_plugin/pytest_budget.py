@@ -3,8 +3,6 @@
 Only then is it known which test reaches a line most cheaply. `schedule.py` chooses the runs, and this module performs them.
 """
 
-from __future__ import annotations
-
 import copy
 import sys
 import zlib

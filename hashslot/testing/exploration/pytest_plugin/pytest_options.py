@@ -1,7 +1,5 @@
 """Reads the options of `--hashslot-explore` from pytest, and builds the command that replays one run."""
 
-from __future__ import annotations
-
 import pkgutil
 import re
 from collections.abc import Iterator, Sequence

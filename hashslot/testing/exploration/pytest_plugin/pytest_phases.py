@@ -1,7 +1,5 @@
 """Runs the setup, call and teardown of a pytest test again, within time limits and without logging their reports."""
 
-from __future__ import annotations
-
 import bdb
 import copy
 import inspect

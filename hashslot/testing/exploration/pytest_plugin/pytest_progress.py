@@ -1,7 +1,5 @@
 """Shows the progress of `--hashslot-explore-update` in whole lines, which suit a CI log too. Performs I/O: the terminal."""
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 

@@ -4,8 +4,6 @@ The further runs happen while pytest builds the report of the first call. So pyt
 one setup, call and teardown, and a test that does not explore is not affected.
 """
 
-from __future__ import annotations
-
 import sys
 from contextlib import ExitStack, suppress
 from dataclasses import replace

@@ -4,8 +4,6 @@ The share counts runs, and not combinations of line, command and fault. A bug of
 its line, so a combination that another test has tried is not yet checked.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from math import ceil

@@ -3,8 +3,6 @@
 With pytest-xdist, each worker spends the budget on the tests that it has run, and the controller reports.
 """
 
-from __future__ import annotations
-
 import copy
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Describes the explorations of a whole pytest session, with each finding once. No I/O."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TypedDict

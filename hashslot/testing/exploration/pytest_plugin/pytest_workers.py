@@ -3,8 +3,6 @@
 xdist has no channel between workers, and an interrupted controller receives nothing more from them. So they use files.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

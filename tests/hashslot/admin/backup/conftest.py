@@ -1,7 +1,5 @@
 """Servers for the tests of backups."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 
 import pytest

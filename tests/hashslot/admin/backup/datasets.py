@@ -1,7 +1,5 @@
 """Fill servers, and read their data in a form that is the same for every kind of server."""
 
-from __future__ import annotations
-
 import redis
 
 from tests.support.generators.value_shapes import SHAPES

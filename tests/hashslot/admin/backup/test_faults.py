@@ -1,7 +1,5 @@
 """`backup` and `restore` report success only if the data is all there, whatever happens while they run."""
 
-from __future__ import annotations
-
 import errno
 import itertools
 import json

@@ -1,7 +1,5 @@
 """A copy of a running server destroys only what it has written itself, and is complete only if both sides are equal."""
 
-from __future__ import annotations
-
 import os
 import threading
 from contextlib import suppress

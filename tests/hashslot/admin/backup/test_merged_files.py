@@ -1,7 +1,5 @@
 """The files of a backup are restored side by side, and their keys are counted a batch at a time."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from random import Random
 

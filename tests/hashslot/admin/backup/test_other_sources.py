@@ -1,7 +1,5 @@
 """`backup` and `restore` with the servers and files that people have, and with keys that have expired since."""
 
-from __future__ import annotations
-
 import shutil
 import time
 

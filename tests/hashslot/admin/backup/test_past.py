@@ -1,7 +1,5 @@
 """`restore --until` finds a cluster's data of a past second in its nodes' files."""
 
-from __future__ import annotations
-
 import hashlib
 import math
 import os

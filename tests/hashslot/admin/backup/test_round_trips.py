@@ -1,7 +1,5 @@
 """What `backup` saves, `restore` brings back: between all kinds of servers, and between any numbers of shards."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import random

@@ -1,7 +1,5 @@
 """`restore` chooses and renames keys by --match, --tag and --db."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.node.persistence import raw_values

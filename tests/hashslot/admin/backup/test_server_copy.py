@@ -1,7 +1,5 @@
 """`restore` makes an equal copy of a running server or cluster, and follows its changes."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

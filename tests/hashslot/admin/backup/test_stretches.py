@@ -1,7 +1,5 @@
 """A second is restored only from files whose records prove that they cover it."""
 
-from __future__ import annotations
-
 import shutil
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Automatically generated certificates."""
 
-from __future__ import annotations
-
 import ssl
 import stat
 from pathlib import Path

@@ -1,7 +1,5 @@
 """cluster.json gives the same cluster however an editor has saved it, or an error with the cause."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """`Connection` against a fake transport and node: reply order, waiting, errors, limits and closing."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

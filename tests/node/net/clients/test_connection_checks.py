@@ -1,7 +1,5 @@
 """Which connections get a periodic check, and when."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from hashslot.node.net.clients.connection_checks import CHECKS_PER_STEP, ROUND_MS

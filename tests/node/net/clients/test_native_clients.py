@@ -1,7 +1,5 @@
 """The native engine accepts TCP clients itself, and waits for events in place of the event loop while they are active."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """A node timeout below the tick period does not take a healthy cluster down."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.fakes.machines import ME, D

@@ -1,7 +1,5 @@
 """Loopback sockets for the tests of the replication link."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The pool of connections to other nodes, against a scripted server on a loopback socket."""
 
-from __future__ import annotations
-
 import asyncio
 
 import hiredis

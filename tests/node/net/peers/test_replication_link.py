@@ -1,7 +1,5 @@
 """The replica's socket when its primary dies: everything that had arrived is applied before the connection is dropped."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import struct

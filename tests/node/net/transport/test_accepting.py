@@ -1,7 +1,5 @@
 """The accept loop for Windows, run on this system's event loop with the errors that Windows raises."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import socket

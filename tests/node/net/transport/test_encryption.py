@@ -1,7 +1,5 @@
 """The TLS layer between the event loop's transport and a plaintext protocol."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """Peers and administrators can supply host names that cannot even be encoded for DNS. Connecting must fail cleanly."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 

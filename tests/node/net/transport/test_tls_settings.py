@@ -1,7 +1,5 @@
 """TLS settings, in process: valid ones work, and invalid ones are rejected with the file and the cause."""
 
-from __future__ import annotations
-
 import base64
 import logging
 import re

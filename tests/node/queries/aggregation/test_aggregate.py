@@ -1,7 +1,5 @@
 """FT.AGGREGATE and FT.CURSOR. `redis_replies.json` has the rows and errors of Redis Stack 7.4 for `DATA`."""
 
-from __future__ import annotations
-
 import json
 import math
 import random

@@ -1,7 +1,5 @@
 """JSON values: parsing, serialization, equality, merging and arithmetic."""
 
-from __future__ import annotations
-
 import json
 import math
 from typing import Any

@@ -1,7 +1,5 @@
 """JSONPath: what each kind of step finds, filters, invalid paths and the limits on evaluation."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Bloom and cuckoo filters: no false negatives, the promised false positive rate, growth, dumps and limits."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

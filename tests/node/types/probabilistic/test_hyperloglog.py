@@ -1,7 +1,5 @@
 """The native and Python engines write identical HyperLogLog bytes. `tests/system/oracle` compares them with real servers."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import Any

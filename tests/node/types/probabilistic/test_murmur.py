@@ -1,7 +1,5 @@
 """The MurmurHash implementations, checked against SMHasher's verification values."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.node.native.choice import NATIVE

@@ -1,7 +1,5 @@
 """Count-min, top-k and t-digest: their error guarantees, compared with exact counts."""
 
-from __future__ import annotations
-
 import math
 import random
 from bisect import bisect_left, bisect_right

@@ -1,7 +1,5 @@
 """The stream type: IDs, nodes, pending entries, and payloads that are whole, chunked, old or corrupted."""
 
-from __future__ import annotations
-
 import random
 import runpy
 from dataclasses import dataclass

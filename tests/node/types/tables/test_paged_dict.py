@@ -1,7 +1,5 @@
 """Paged mappings behave like dicts, and their copies are independent although they share pages."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """arq with a worker: retried, deferred and deduplicated jobs."""
 
-from __future__ import annotations
-
 import asyncio
 
 from arq import Retry, create_pool

@@ -1,7 +1,5 @@
 """Celery with Redis as broker and result backend: retried and delayed tasks, and a chord."""
 
-from __future__ import annotations
-
 from celery import Celery, chord
 from checks import URL, ok, worker
 

@@ -1,7 +1,5 @@
 """channels-redis, the channel layers of Django Channels: direct messages, groups and full channels."""
 
-from __future__ import annotations
-
 import asyncio
 
 from channels.exceptions import ChannelFull

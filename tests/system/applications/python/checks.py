@@ -1,7 +1,5 @@
 """Helpers for the application scripts. Each script exercises typical use and prints one line per passed check."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """django-redis: a cache with locks."""
 
-from __future__ import annotations
-
 import django
 from checks import URL, ok
 from django.conf import settings

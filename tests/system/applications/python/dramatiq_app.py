@@ -1,7 +1,5 @@
 """Dramatiq with a worker process: retried and delayed messages."""
 
-from __future__ import annotations
-
 import dramatiq
 from checks import URL, ok, worker
 from dramatiq.brokers.redis import RedisBroker

@@ -1,7 +1,5 @@
 """Flask-Limiter: rate limits with fixed, moving and sliding windows."""
 
-from __future__ import annotations
-
 from checks import CLUSTERED, URL, ok
 from flask import Flask
 from flask_limiter import Limiter

@@ -1,7 +1,5 @@
 """Huey with a consumer process: retried, scheduled and prioritized tasks, and a lock."""
 
-from __future__ import annotations
-
 from checks import URL, ok, worker
 from huey import PriorityRedisHuey
 from huey.exceptions import TaskLockedException

@@ -1,7 +1,5 @@
 """A LangChain vector store, with metadata filters."""
 
-from __future__ import annotations
-
 from checks import URL, ok
 from langchain_core.embeddings import DeterministicFakeEmbedding
 from langchain_redis import RedisConfig, RedisVectorStore

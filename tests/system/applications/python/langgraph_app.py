@@ -1,7 +1,5 @@
 """A LangGraph graph with the Redis checkpointer, which finds its checkpoints with FT.SEARCH."""
 
-from __future__ import annotations
-
 import operator
 from typing import Annotated, TypedDict
 

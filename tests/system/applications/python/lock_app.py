@@ -1,7 +1,5 @@
 """redis-py's Lock: mutual exclusion, extension, and release only by its owner."""
 
-from __future__ import annotations
-
 from checks import CLUSTERED, URL, ok
 from redis import Redis, RedisCluster
 from redis.exceptions import LockError, LockNotOwnedError

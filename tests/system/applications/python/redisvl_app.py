@@ -1,7 +1,5 @@
 """A redisvl index with vector, filter, count and text queries."""
 
-from __future__ import annotations
-
 from array import array
 
 from checks import CLUSTERED, URL, ok

@@ -1,7 +1,5 @@
 """RQ with a worker and its scheduler: retried and delayed jobs, and rq-scheduler."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 
 from checks import URL, ok, until, worker

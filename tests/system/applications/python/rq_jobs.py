@@ -1,7 +1,5 @@
 """The jobs of `rq_app.py`, in a module that RQ's workers can import."""
 
-from __future__ import annotations
-
 from redis import Redis
 
 

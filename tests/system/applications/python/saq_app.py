@@ -1,7 +1,5 @@
 """SAQ with a worker: retried, scheduled and deduplicated jobs."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 

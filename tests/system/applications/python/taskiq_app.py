@@ -1,7 +1,5 @@
 """taskiq with list and stream brokers and a result backend, using the cluster variants on a cluster."""
 
-from __future__ import annotations
-
 import asyncio
 
 from checks import CLUSTERED, URL, ok, worker

@@ -1,7 +1,5 @@
 """The durations of an exploration, from the command line, the ini file and markers."""
 
-from __future__ import annotations
-
 import pytest
 
 from hashslot.testing.exploration.faults import build_options
