@@ -34,6 +34,7 @@ from hashslot.cluster.synchronous.sync_state import SyncState, was_taken_by
 from hashslot.cluster.voters.voter_state import VoterState
 from hashslot.gossip.detector import quorum
 from hashslot.gossip.ids import Address, NodeId, RandomSource
+from hashslot.gossip.login import LoginLevel
 from hashslot.gossip.machine import Gossip
 from hashslot.gossip.members import LIGHT_HEADER, MIGRATE_TO, NOFAILOVER, Member
 from hashslot.gossip.messages import SLOT_BITMAP_BYTES, SLOT_COUNT, BusHeader, MessageFlag, message_flags, node_flags
@@ -70,8 +71,8 @@ class ClusterCore:
     """This node has been restored as a replica, and starts replicating at its next tick."""
     catalog_stamp: Stamp | None = None
     """See `SavedState.catalog_stamp`."""
-    requires_bus_login = False
-    """See `SavedState.requires_bus_login`."""
+    bus_login = LoginLevel.NONE
+    """See `SavedState.bus_login`."""
     custody = KeyCustody()
     """See `SavedState.custody`."""
     data_history: int = 0

@@ -48,6 +48,7 @@ from hashslot.gossip.events import LinkId
 from hashslot.gossip.handover_status import HandoverStatus
 from hashslot.gossip.ids import Address, NodeId, RandomSource, ShardId, random_id
 from hashslot.gossip.inquiry_status import InquiryStatus
+from hashslot.gossip.login import LoginLevel
 from hashslot.gossip.machine import Gossip
 from hashslot.gossip.members import MYSELF, PRIMARY, BusLink, Member
 from hashslot.gossip.messages import (
@@ -387,9 +388,9 @@ class ClusterMachine(ClusterCore):
         """Record, for the next save of nodes.conf, which keys this node must save before it drops them."""
         self.custody = custody
 
-    def set_bus_login(self, is_required: bool) -> None:
-        """Record, for the next save of nodes.conf, whether bus links must log in."""
-        self.requires_bus_login = is_required
+    def set_bus_login(self, level: LoginLevel) -> None:
+        """Record, for the next save of nodes.conf, how bus links must log in."""
+        self.bus_login = level
 
     def announce_state(self, now_ms: int) -> list[Effect]:
         """Send this node's state to all members now, instead of with the next pings. Return the effects."""

@@ -10,6 +10,7 @@ from msgspec import Struct
 from hashslot.cluster.slots import ranges_to_bitmap
 from hashslot.cluster.startup.saved_state import SavedNode, SavedState
 from hashslot.gossip.ids import NO_CLIENT_ADDRESS, Address, ClientAddress, NodeId, RandomSource, ShardId, random_id
+from hashslot.gossip.login import LoginLevel
 from hashslot.gossip.messages import NO_SLOTS, SLOT_COUNT, NodeFlag
 
 
@@ -89,7 +90,7 @@ def build_saved_state(
     """
     nodes = tuple(_build_saved_node(node, myself, client_address) for node in planned)
     epoch = max(node.config_epoch for node in planned)
-    return SavedState(current_epoch=epoch, last_vote_epoch=0, nodes=nodes, requires_bus_login=True)
+    return SavedState(current_epoch=epoch, last_vote_epoch=0, nodes=nodes, bus_login=LoginLevel.DIGEST)
 
 
 def _build_saved_node(node: PlannedNode, myself: NodeId, client_address: ClientAddress) -> SavedNode:

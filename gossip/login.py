@@ -1,10 +1,11 @@
-"""The login of a bus link: both ends prove that they know a key, without sending it.
+"""The login of a bus link: each end proves that it knows a key that the other accepts, without sending it.
 
     connector                                  acceptor
-    HELLO                               ->
+    HELLO      its features             ->
                                         <-     CHALLENGE  nonce
     PROOF      nonce, an HMAC per key   ->
-                                        <-     ACCEPT     an HMAC with the shared key, or REFUSE
+                                        <-     ACCEPT     an HMAC per key, or REFUSE
+                                        <-     USERS      if the connector has asked for them
 
 The connector proves first, so a stranger who connects receives nothing but a random number. Each HMAC covers its sender's
 role and both nonces, so it is valid in one direction of one link. Later messages are not signed: only TLS protects a link
@@ -14,7 +15,8 @@ Each step is a MODULE message with a blank header. Redis and Valkey ignore that 
 """
 
 import hmac
-from enum import IntEnum
+from collections.abc import Iterable
+from enum import IntEnum, IntFlag
 
 from msgspec import Struct
 
@@ -38,10 +40,29 @@ class LoginStep(IntEnum):
     PROOF = 2
     ACCEPT = 3
     REFUSE = 4
+    USERS = 5
+
+
+class Feature(IntFlag):
+    """What a connector announces in its HELLO. Version 0.8 announces nothing."""
+
+    SEVERAL_PROOFS = 1
+    """ACCEPT may have an HMAC for each key. Otherwise it has one, with a key that the connector has proved."""
+    WANTS_USERS = 2
+
+
+class LoginLevel(IntEnum):
+    """What a node requires of a new link. It rises when every member has shown that it meets the next level."""
+
+    NONE = 0
+    DIGEST = 1
+    """The digest of a password. Version 0.8 proves no more, and nor can a node that has only the digest."""
+    PASSWORD = 2
+    """The password itself, where this node knows it."""
 
 
 class Keys(Struct, frozen=True):
-    """The keys that a node offers on the links that it opens, and those that it accepts on the others."""
+    """The keys that a node proves to others, and those whose proof it accepts."""
 
     offered: tuple[bytes, ...] = ()
     accepted: frozenset[bytes] = frozenset()
@@ -55,7 +76,11 @@ class LinkLogin:
         self._nonce = nonce
         self._peer_nonce = b""
         self._is_connector = is_connector
-        self._key: bytes | None = None
+        self._proved_keys: frozenset[bytes] = frozenset()
+        """The accepted keys that the peer has proved in the last attempt."""
+        self.wants_users = False
+        """Whether the connector asks for the USERS step, and has not had it."""
+        self._has_several_proofs = is_connector
         self.tried_keys = Keys()
         """The keys of the last attempt."""
         self.is_supported = False
@@ -65,12 +90,15 @@ class LinkLogin:
 
     def is_valid(self, keys: Keys) -> bool:
         """Return whether the link has logged in with one of `keys`."""
-        return self._key in (keys.offered if self._is_connector else keys.accepted)
+        return not self._proved_keys.isdisjoint(keys.accepted)
 
     def begin(self, keys: Keys) -> ModuleMessage:
         """Return the message that starts an attempt with `keys`."""
         self.tried_keys = keys
-        return _build(LoginStep.HELLO) if self._is_connector else _build(LoginStep.CHALLENGE, self._nonce)
+        if not self._is_connector:
+            return build_step(LoginStep.CHALLENGE, self._nonce)
+        features = Feature.SEVERAL_PROOFS | (Feature.WANTS_USERS if self.wants_users else 0)
+        return build_step(LoginStep.HELLO, bytes([features]))
 
     def answer(self, message: ModuleMessage, keys: Keys) -> ModuleMessage | None:
         """Process the peer's login `message`, and return the answer if there is one.
@@ -87,13 +115,11 @@ class LinkLogin:
         if message.kind == LoginStep.CHALLENGE and len(message.payload) == NONCE_BYTES:
             self._peer_nonce, self.tried_keys = message.payload, keys
             proofs = [_sign(key, LoginStep.PROOF, self._nonce, self._peer_nonce) for key in keys.offered]
-            return _build(LoginStep.PROOF, b"".join([self._nonce, *proofs]))
+            return build_step(LoginStep.PROOF, b"".join([self._nonce, *proofs]))
         if message.kind == LoginStep.ACCEPT:
-            self._settle(
-                _find_key(self.tried_keys.offered, LoginStep.ACCEPT, self._nonce, self._peer_nonce, [message.payload])
-            )
+            self._settle(_find_keys(keys.accepted, LoginStep.ACCEPT, self._nonce, self._peer_nonce, message.payload))
         elif message.kind == LoginStep.REFUSE:
-            self._settle(None)
+            self._settle(frozenset())
         else:
             raise CodecError(f"unexpected login step {message.kind}")
         return None
@@ -101,6 +127,9 @@ class LinkLogin:
     def _answer_connector(self, message: ModuleMessage, keys: Keys) -> ModuleMessage:
         """As the acceptor, answer a HELLO, or judge a PROOF."""
         if message.kind == LoginStep.HELLO:
+            features = int.from_bytes(message.payload[:1])
+            self._has_several_proofs = bool(features & Feature.SEVERAL_PROOFS)
+            self.wants_users = bool(features & Feature.WANTS_USERS)
             return self.begin(keys)
         payload = message.payload
         if (
@@ -109,22 +138,21 @@ class LinkLogin:
         ):
             raise CodecError(f"unexpected login step {message.kind}")
         peer_nonce = payload[:NONCE_BYTES]
-        proofs = [payload[start : start + _HMAC_BYTES] for start in range(NONCE_BYTES, len(payload), _HMAC_BYTES)]
-        key = _find_key(tuple(sorted(keys.accepted)), LoginStep.PROOF, peer_nonce, self._nonce, proofs)
-        self._settle(key)
-        return (
-            _build(LoginStep.REFUSE)
-            if key is None
-            else _build(LoginStep.ACCEPT, _sign(key, LoginStep.ACCEPT, peer_nonce, self._nonce))
-        )
+        proved = _find_keys(keys.accepted, LoginStep.PROOF, peer_nonce, self._nonce, payload[NONCE_BYTES:])
+        self._settle(proved)
+        if not proved:
+            return build_step(LoginStep.REFUSE)
+        own_keys = keys.offered if self._has_several_proofs else [min(proved)]
+        proofs = [_sign(key, LoginStep.ACCEPT, peer_nonce, self._nonce) for key in own_keys]
+        return build_step(LoginStep.ACCEPT, b"".join(proofs))
 
-    def _settle(self, key: bytes | None) -> None:
-        """End an attempt that has found the shared `key`, or None."""
-        self._key = key
-        self.is_refused = key is None
+    def _settle(self, proved: frozenset[bytes]) -> None:
+        """End an attempt in which the peer has `proved` these keys."""
+        self._proved_keys = proved
+        self.is_refused = not proved
 
 
-def _build(step: LoginStep, payload: bytes = b"") -> ModuleMessage:
+def build_step(step: LoginStep, payload: bytes = b"") -> ModuleMessage:
     """Return the login message for `step`."""
     return ModuleMessage(_BLANK_HEADER, MODULE_ID, step, payload)
 
@@ -134,12 +162,10 @@ def _sign(key: bytes, step: LoginStep, connector_nonce: bytes, acceptor_nonce: b
     return hmac.digest(key, b"hashslot bus login" + bytes([step]) + connector_nonce + acceptor_nonce, "sha256")
 
 
-def _find_key(
-    keys: tuple[bytes, ...], step: LoginStep, connector_nonce: bytes, acceptor_nonce: bytes, proofs: list[bytes]
-) -> bytes | None:
-    """Return the first of `keys` for which one of `proofs` is the right HMAC, or None."""
-    for key in keys:
-        expected = _sign(key, step, connector_nonce, acceptor_nonce)
-        if any(hmac.compare_digest(expected, proof) for proof in proofs):
-            return key
-    return None
+def _find_keys(
+    keys: Iterable[bytes], step: LoginStep, connector_nonce: bytes, acceptor_nonce: bytes, payload: bytes
+) -> frozenset[bytes]:
+    """Return those of `keys` whose HMAC is among the first `MAX_OFFERED_KEYS` in `payload`."""
+    proofs = [payload[index * _HMAC_BYTES : (index + 1) * _HMAC_BYTES] for index in range(MAX_OFFERED_KEYS)]
+    expected = {key: _sign(key, step, connector_nonce, acceptor_nonce) for key in keys}
+    return frozenset(key for key in expected if any(hmac.compare_digest(expected[key], proof) for proof in proofs))

@@ -23,6 +23,7 @@ from hashslot.cluster.views import FLAG_NAMES, format_flags, format_open_slots
 from hashslot.gossip.fields import clean_nodename, is_hostname, is_ip, is_ip_of_version
 from hashslot.gossip.handover_status import MAX_NUMBER, Record, sort_records
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, ClientAddress, NodeId, ShardId, is_id
+from hashslot.gossip.login import LoginLevel
 from hashslot.gossip.members import HANDSHAKE, MYSELF
 from hashslot.gossip.messages import SLOT_COUNT, NodeFlag
 from hashslot.gossip.sync_status import NO_BALLOT, NO_VOTER_LIST, Ballot, Position, ShardRecord, VoterList, are_valid_voters
@@ -114,7 +115,7 @@ def _format_extra_vars(state: SavedState) -> str:
         _CATALOG: [":".join(map(str, state.catalog_stamp or ()))],
         _DISPOSABLE: [_format_ranges(bits_to_ranges(state.custody.disposable))],
         _ORPHANED: [state.custody.orphaned_shard],
-        _BUS_LOGIN: ["1"] if state.requires_bus_login else [],
+        _BUS_LOGIN: [str(state.bus_login.value)] if state.bus_login else [],
     }
     return "".join(f" {name} {text}" for name, texts in variables.items() if (text := ";".join(texts)))
 
@@ -242,7 +243,7 @@ class _ParsedNodesConf(Struct):
     storage: str = ""
     catalog_stamp: Stamp | None = None
     custody: KeyCustody = field(default_factory=KeyCustody)
-    requires_bus_login: bool = False
+    bus_login: LoginLevel = LoginLevel.NONE
 
 
 def parse_nodes_conf(data: bytes) -> SavedState:
@@ -289,7 +290,7 @@ def parse_nodes_conf(data: bytes) -> SavedState:
         storage=parsed.storage,
         catalog_stamp=parsed.catalog_stamp,
         custody=parsed.custody,
-        requires_bus_login=parsed.requires_bus_login,
+        bus_login=parsed.bus_login,
     )
 
 
@@ -342,7 +343,7 @@ def _parse_vars(parsed: _ParsedNodesConf, fields: list[str]) -> None:
         for name in (_DISPOSABLE, _UNCLAIMED, _HINTED)
     )
     parsed.custody = KeyCustody(disposable, _parse_id(values[_ORPHANED], _ORPHANED) if _ORPHANED in values else "")
-    parsed.requires_bus_login = _BUS_LOGIN in values
+    parsed.bus_login = LoginLevel(_parse_number(values.get(_BUS_LOGIN, "0"), _BUS_LOGIN, LoginLevel.PASSWORD))
     parsed.handovers, parsed.pending = (_parse_records(values.get(name, "")) for name in (_HANDOVERS, _PENDING))
     imports = [text for name in (_IMPORTS, _OLD_IMPORTS) if name in values for text in values[name].split(";")]
     parsed.imports = tuple(map(_parse_grant, imports))

@@ -68,7 +68,7 @@ def rebuild_state(node: NodeId, newest: SavedState, others: Iterable[SavedState]
         handovers=newest.handovers,
         sync=_merge_sync([state.sync for state in states if state.sync is not None]),
         storage=PARTIAL_STORAGE,
-        requires_bus_login=newest.requires_bus_login,
+        bus_login=newest.bus_login,
     )
 
 

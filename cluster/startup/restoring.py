@@ -48,7 +48,7 @@ def restore_state(core: ClusterCore, saved: SavedState, own: SavedNode, now_ms: 
     core.last_vote_epoch = saved.last_vote_epoch
     core.catalog_stamp = saved.catalog_stamp
     core.custody = saved.custody
-    core.requires_bus_login = saved.requires_bus_login
+    core.bus_login = saved.bus_login
     core.rejoining = core.gossip.had_contact = any(node.pong_received_ms for node in saved.nodes)
     if core.rejoining:
         core.lease.granted_ms = 0  # This node may have been replaced, so a majority must answer first.

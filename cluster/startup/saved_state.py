@@ -12,6 +12,7 @@ from hashslot.cluster.discarded_keys import KeyCustody
 from hashslot.cluster.slotmap import SlotGrant
 from hashslot.gossip.handover_status import Record
 from hashslot.gossip.ids import NO_CLIENT_ADDRESS, Address, ClientAddress, NodeId, ShardId
+from hashslot.gossip.login import LoginLevel
 from hashslot.gossip.messages import NO_SLOTS, NodeFlag
 from hashslot.gossip.sync_status import NO_BALLOT, NO_VOTER_LIST, Ballot, Position, ShardRecord, VoterList
 
@@ -94,5 +95,5 @@ class SavedState(Struct, frozen=True):
     """Unfinished imports whose keys this node has received, as the target or as its replica."""
     custody: KeyCustody = field(default_factory=KeyCustody)
     """Which of the node's keys it must save before it drops them."""
-    requires_bus_login: bool = False
-    """Whether all members can log in on the bus, so that a node with a password admits no link that does not."""
+    bus_login: LoginLevel = LoginLevel.NONE
+    """How all members can log in on the bus, so that a node with a password admits no link that proves less."""

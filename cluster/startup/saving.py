@@ -28,7 +28,7 @@ def collect_state(core: ClusterCore) -> SavedState:
         storage=get_storage_to_save(core),
         catalog_stamp=core.catalog_stamp,
         custody=core.custody,
-        requires_bus_login=core.requires_bus_login,
+        bus_login=core.bus_login,
     )
 
 

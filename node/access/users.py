@@ -273,6 +273,11 @@ class Users:
             return not is_launcher_login(self._config.launcher_secret_file, CONTROL_USER.encode(), credential or b"")
         return not user.enabled or not (user.needs_no_password or credential == b"" or credential in user.passwords)
 
+    def disconnect_revoked(self) -> None:
+        """Close the connections of the clients that could not log in again in the same way."""
+        for client in [each for each in self._core.clients.values() if self.is_login_revoked(each)]:
+            disconnect_client(self._core, self._pubsub, client)
+
     def assign_default_user(self, client: Client) -> None:
         """Switch `client`, which has just connected or sent RESET, to the `default` user.
 

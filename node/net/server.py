@@ -174,6 +174,8 @@ class NodeServer:
         accept_at_s = self.loop.time() + (_SHORT_LOAD_S if early_sockets else 0)
         while self._loader is not None and self.loop.time() < accept_at_s:
             await asyncio.sleep(0.001)
+        if self.bus is not None:
+            await self.bus.logins.wait_for_users()
         await self._listeners.accept()
 
     def _create_loader(self) -> RdbLoader | AofLoader:

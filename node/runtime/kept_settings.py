@@ -1,9 +1,7 @@
 """Keep what CONFIG SET has changed about eviction over a restart (`keep-changes`). Performs I/O: one file.
 
-A node that starts with the limit that its operator has since raised evicts the keys that it has just loaded. Redis leaves
-that to CONFIG REWRITE, but the nodes of `hashslot up` and of our containers have no file to rewrite.
-
-A change is stored with the configured value that it has replaced. It lapses once the node is started with another one.
+A node that starts with the limit that its operator has since raised evicts the keys that it has just loaded.
+`node/settings/decisions.py` decides how long a change lasts.
 """
 
 from pathlib import Path
@@ -13,16 +11,10 @@ import msgspec
 from hashslot.node.base.files import write_atomically
 from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.settings.config import Config
+from hashslot.node.settings.decisions import Decision, Source, merge
 
 FILE_NAME = "kept-settings.json"
 _NAMES = ("maxmemory", "maxmemory-policy", "replica-ignore-maxmemory")
-
-
-class _Change(msgspec.Struct):
-    """The value that a setting had at the start, and the one that CONFIG SET has given it."""
-
-    configured: str
-    value: str
 
 
 def keep_memory_settings(config: Config) -> None:
@@ -35,8 +27,8 @@ def keep_memory_settings(config: Config) -> None:
 
     def store_changes() -> None:
         """Write the settings that differ from the configured ones. A full disk does not prevent a change."""
-        values = {name: config.format_value(name) for name in _NAMES}
-        changes = {name: _Change(configured[name], value) for name, value in values.items() if value != configured[name]}
+        decisions = {name: Decision(configured[name], config.format_value(name)) for name in _NAMES}
+        changes = {name: each for name, each in decisions.items() if each.source is Source.CHANGED}
         try:
             write_atomically(path, msgspec.json.encode(changes))
         except OSError as error:
@@ -45,8 +37,9 @@ def keep_memory_settings(config: Config) -> None:
     config.after_change(_NAMES, store_changes)
     if not path.exists():
         return
-    for name, change in msgspec.json.decode(path.read_bytes(), type=dict[str, _Change]).items():
-        if change.configured == configured.get(name):
-            config.load(name, [change.value])
-            log.log(NOTICE, "%s is %s, as CONFIG SET has left it, instead of %s", name, change.value, change.configured)
+    decisions = merge(msgspec.json.decode(path.read_bytes(), type=dict[str, Decision[str]]), configured)
+    for name in _NAMES:
+        if (kept := decisions[name]).source is Source.CHANGED:
+            config.load(name, [kept.value])
+            log.log(NOTICE, "%s is %s, as CONFIG SET has left it, instead of %s", name, kept.value, kept.configured)
     store_changes()

@@ -12,6 +12,7 @@ import random
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -49,6 +50,7 @@ from hashslot.node.runtime.configuration import STDIN
 from hashslot.node.runtime.daemon import LOADING_WAIT_S, WaitingParent, daemonize
 from hashslot.node.runtime.early_ports import open_missing_ports
 from hashslot.node.settings.config import Config, describe_ineffective_settings
+from hashslot.node.settings.config_file import split_options
 from hashslot.node.settings.process import ProcessIdentity
 
 EXIT_ON_STDIN_EOF_VARIABLE = "HASHSLOT_ENDS_WITH_INPUT"
@@ -148,11 +150,8 @@ def _pin_dir_option(arguments: Sequence[str], directory: str) -> list[str]:
     A relative `--dir` would start at the `dir` that DEBUG RESTART has just written to the configuration file.
     """
     pinned: list[str] = []
-    for argument in arguments:
-        if pinned and pinned[-1].lower() == "--dir":
-            pinned.append(directory)
-        else:
-            pinned += ["--dir", directory] if argument.lower().startswith("--dir ") else [argument]
+    for option in split_options(arguments):
+        pinned += ["--dir", directory] if option[0].lower().partition(" ")[0] == "--dir" else option
     return pinned
 
 
@@ -241,10 +240,12 @@ def _create_server(config: Config, arguments: Sequence[str], early_sockets: Clie
 def _keep_logins(config: Config, server: NodeServer) -> None:
     """Apply the changes of logins that the node has kept, and keep further ones. Raises: StartError if they are damaged."""
     try:
-        kept_logins.KeptLogins(config, server.node.users)
+        kept = kept_logins.KeptLogins(config, server.node.users, lambda: time.time_ns() // 1_000_000)
     except ValueError as error:
         path = Path(kept_logins.FILE_NAME).absolute()
         raise StartError(f"{path} is damaged ({error}). Delete it, and check the node's users.") from None
+    if server.bus is not None:
+        server.bus.logins.shared_users = kept
 
 
 def _log_target(config: Config) -> None:

@@ -8,7 +8,7 @@ import glob
 import os
 import re
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import BinaryIO
 
 from hashslot.node.settings.config import BY_NAME, Config
@@ -33,6 +33,9 @@ PER_NODE_SETTINGS = frozenset((
 INPUT_PATH = re.compile(r"aclfile|include|tls-[a-z-]+-(file|dir)")
 """Matches the names of the lines whose value is a file or directory that a node only reads."""
 
+_DIRECTIVES = frozenset(("include", "include-shared", "rename-command", "user", "loadmodule", *OBSOLETE_SETTINGS))
+"""The names of the lines that are no settings."""
+
 _BAD_DIRECTIVE = "Bad directive or wrong number of arguments"
 
 
@@ -42,6 +45,11 @@ class ConfigFileError(Exception):
 
 class FatalConfigError(ConfigFileError):
     """A configuration file cannot be opened. redis-server logs this as a single warning line."""
+
+
+def is_node_option(name: str) -> bool:
+    """Return whether `name` is a setting or directive of redis.conf."""
+    return name in BY_NAME or name in _DIRECTIVES
 
 
 def split_config_line(line: str) -> list[str] | None:
@@ -65,29 +73,46 @@ def _split_module_line(args: list[str]) -> list[str]:
     return args
 
 
-def format_options_as_config(args: Sequence[str]) -> str:
-    """Convert command-line options to configuration lines with quoted values: `--port 7000 --save ''` becomes two lines.
+def split_options(args: Sequence[str], takes_value: Callable[[str], bool] = lambda name: True) -> Iterator[list[str]]:
+    """Yield each command-line option in `args` with its values. Arguments before the first option form one more list.
 
     The rules are those of redis-server:
     - The argument after an option's name is its value, even if it starts with two dashes.
-    - `--save` at the end, or followed by another option, means no save points.
-    - A single argument such as `"--port 7000"` is a complete line.
+    - `--save` at the end, or followed by another option, has no value.
+    - A single argument such as `"--port 7000"` is a complete option.
+
+    `takes_value` says whether the first rule applies to a name. It does not to the flags of a launcher.
     """
-    parts: list[str] = []
-    expects_value = False
-    for index, arg in enumerate(args):
-        if arg.startswith("--") and not expects_value:
-            parts.append(("\n" if parts else "") + arg[2:])
-            tokens = split_config_line(arg)
-            expects_value = tokens is not None and len(tokens) == 1
-            next_arg = args[index + 1] if index + 1 < len(args) else None
-            if expects_value and arg.lower() == "--save" and (next_arg is None or next_arg.startswith("--")):
-                parts.append(' ""')
-                expects_value = False
-        else:
-            parts.append(" " + quote(arg))
-            expects_value = False
-    return "".join(parts)
+    option: list[str] = []
+    for arg in args:
+        if option and arg.startswith("--") and not _awaits_value(option, takes_value):
+            yield option
+            option = []
+        option.append(arg)
+    if option:
+        yield option
+
+
+def _awaits_value(option: Sequence[str], takes_value: Callable[[str], bool]) -> bool:
+    """Return whether `option` is only a name so far, so that the next argument is its value."""
+    if len(option) > 1 or not option[0].startswith("--") or option[0].lower() == "--save":
+        return False
+    return len(split_config_line(option[0]) or ()) == 1 and takes_value(option[0][2:].lower())
+
+
+def format_option_line(option: Sequence[str]) -> str:
+    """Return the configuration line for one result of `split_options`. `--save` without a value means no save points."""
+    first, *values = option
+    if not first.startswith("--"):
+        return "".join(f" {quote(arg)}" for arg in option)
+    if first.lower() == "--save" and not values:
+        values = [""]
+    return " ".join([first[2:], *map(quote, values)])
+
+
+def format_options_as_config(args: Sequence[str]) -> str:
+    """Convert command-line options to configuration lines with quoted values: `--port 7000 --save ''` becomes two lines."""
+    return "\n".join(map(format_option_line, split_options(args)))
 
 
 class ConfigLoader:

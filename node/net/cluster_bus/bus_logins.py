@@ -4,14 +4,20 @@ Redis and Valkey let any peer join their bus, whatever their password. Here a no
 soon as each of its members has logged in, and records that in nodes.conf. Until then it admits every link, so that a cluster
 can be upgraded, or get its first password, one node at a time. A new node has no members to wait for.
 
-A revoked password is treated likewise: the links that have used it are closed once no member depends on it.
+The proof of the password itself, and not of the digest that ACL LIST shows, becomes required in the same way. A revoked
+password is treated likewise: the links that have used it are closed once no member depends on it.
+
+A node with `keep-changes` also asks each member once, at the end of a login, what commands have changed about users.
 """
 
 import asyncio
 from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import Protocol
 
 from hashslot.cluster.machine import ClusterMachine
-from hashslot.gossip.login import Keys
+from hashslot.gossip.ids import NodeId
+from hashslot.gossip.login import Keys, LoginLevel, LoginStep, build_step
 from hashslot.gossip.members import Member
 from hashslot.gossip.messages import ModuleMessage
 from hashslot.node.access import bus_keys
@@ -23,6 +29,8 @@ from hashslot.node.settings.config import Config
 LOGIN_TIMEOUT_S = 5.0
 MAX_WAITING_LINKS = 256
 """The number of inbound links that may be waiting for their login. Beyond it, the oldest is closed."""
+USERS_WAIT_S = 1.0
+"""How long a starting node keeps its clients waiting for a member that neither answers nor refuses the connection."""
 
 _REVIEW_DELAY_S = 0.02
 _REVIEW_INTERVAL_S = 1.0
@@ -30,6 +38,16 @@ _REFUSAL_SHOWN_S = 15.0
 """How long INFO shows a refusal. The log has at most one in this time."""
 _OTHER_SERVER_ADVICE = "Redis and Valkey and hashslot 0.7 need cluster-bus-port-protected-mode no on the other nodes"
 """Without commas, at which clients split the value of an INFO field."""
+
+
+class SharedUsers(Protocol):
+    """The changes of a node's users, which it exchanges with the other members (`node/runtime/kept_logins.py`)."""
+
+    def export_users(self) -> bytes:
+        """Return the changes, for `import_users` of another member."""
+
+    def import_users(self, data: bytes, peer: str) -> None:
+        """Adopt the later ones of the changes that the member `peer` has exported as `data`."""
 
 
 class BusLogins:
@@ -47,8 +65,14 @@ class BusLogins:
         """Guard the bus `links` of a node with the passwords of its `users`. `save` writes nodes.conf."""
         self._config, self._users, self._cluster = config, users, cluster
         self._links, self._loop, self._save = links, loop, save
-        self._keys: Keys | None = None
-        """None after a change of the users, until the keys are needed."""
+        self._keys: dict[LoginLevel, Keys] = {}
+        """Emptied after a change of the users."""
+        self.shared_users: SharedUsers | None = None
+        self._answered: set[NodeId] = set()
+        """The members whose users this node has taken."""
+        self._first_links: set[BusConnection] = set()
+        """The links that `wait_for_users` is waiting for."""
+        self._has_users = asyncio.Event()
         self._deadlines: dict[BusConnection, asyncio.TimerHandle] = {}
         """The inbound links that wait for their login, oldest first."""
         self._review_timer: asyncio.TimerHandle | None = None
@@ -60,25 +84,49 @@ class BusLogins:
     @property
     def keys(self) -> Keys:
         """The node's present keys."""
-        if self._keys is None:
-            self._keys = bus_keys.derive_keys(self._users, self._config)
-        return self._keys
+        return self._get_keys(self._cluster.bus_login)
+
+    def _get_keys(self, level: LoginLevel) -> Keys:
+        """Return the keys that the node has if it requires `level`."""
+        if level not in self._keys:
+            accepts_digests = level is not LoginLevel.PASSWORD
+            self._keys[level] = bus_keys.derive_keys(self._users, self._config, accepts_digests=accepts_digests)
+        return self._keys[level]
 
     @property
     def _is_wanted(self) -> bool:
         """Whether the node's settings ask for the login, and give it a password to check."""
         is_enabled = self._config.cluster_bus_port_protected_mode != "no"
-        return is_enabled and bool(self.keys.accepted) and bus_keys.has_password(self._users, self._config)
+        has_keys = bool(self._get_keys(LoginLevel.DIGEST).accepted)
+        return is_enabled and has_keys and bus_keys.has_password(self._users, self._config)
 
     @property
     def is_required(self) -> bool:
         """Whether a new link must log in before it carries any other message."""
-        return self._cluster.requires_bus_login and self._is_wanted
+        return self._cluster.bus_login is not LoginLevel.NONE and self._is_wanted
 
     def start(self) -> None:
         """Decide whether the login is required, before the first save of nodes.conf and the first link."""
-        self._cluster.set_bus_login(self._is_wanted and (self.is_required or not self._list_awaited_members()))
+        self._cluster.set_bus_login(self._choose_level())
         self._review_soon()
+
+    async def wait_for_users(self) -> None:
+        """Wait until each member that can be reached has sent its users, unless anyone may do anything on this node."""
+        if self.shared_users is None or self._is_open_to_all:
+            return
+        self._first_links = {
+            link for link in self._links.values() if link.outgoing and (link.login.wants_users or not link.is_open)
+        }
+        if self._first_links:
+            self._has_users.clear()
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._has_users.wait(), USERS_WAIT_S)
+            self._first_links.clear()
+
+    @property
+    def _is_open_to_all(self) -> bool:
+        """Whether a client may run any command without logging in."""
+        return self._users.default.is_open and self._users.default.allows_everything
 
     def close(self) -> None:
         """Stop all timers."""
@@ -90,7 +138,10 @@ class BusLogins:
 
     def on_open(self, link: BusConnection) -> None:
         """Start the login of the new `link`, and admit it at once unless the login is required."""
-        if link.outgoing and self.keys.offered:
+        if link.outgoing and self.shared_users is not None:
+            member = self._cluster.member_of_link(link.id)
+            link.login.wants_users = member is not None and member.id not in self._answered
+        if link.outgoing and (self.keys.offered or link.login.wants_users):
             link.send_login(link.login.begin(self.keys))
         if not self.is_required:
             link.admit()
@@ -106,16 +157,48 @@ class BusLogins:
 
         Raises: CodecError if the peer may not send `message`.
         """
+        if message.kind == LoginStep.USERS:
+            self._take_users(link, message.payload)
+            return
         if (answer := link.login.answer(message, self.keys)) is not None:
             link.send_login(answer)
+        if message.kind == LoginStep.PROOF and link.login.wants_users:
+            self._send_users(link)
         if link.login.is_valid(self.keys):
             self._stop_waiting(link)
             link.admit()
-            if not self.is_required:
+            if self._cluster.bus_login is not LoginLevel.PASSWORD:
                 self._review_soon()
         elif link.login.is_refused and not link.is_admitted:
-            self._record_refusal(f"{link.peer} shares no password with this node. Give both the same one")
+            self._record_refusal(f"{link.peer} shares no password with this node. Give both the same masterauth")
             link.transport.close()  # The peer still gets the verdict.
+
+    def _may_share_users(self, link: BusConnection) -> bool:
+        """Return whether the peer of `link` has shown that it could list and change the users anyway."""
+        return link.login.is_valid(self.keys) or self._is_open_to_all
+
+    def _send_users(self, link: BusConnection) -> None:
+        """Answer the request for the users on `link`. The answer is empty if there is nothing that the peer may see."""
+        link.login.wants_users = False
+        data = self.shared_users.export_users() if self.shared_users is not None and self._may_share_users(link) else b""
+        link.send_login(build_step(LoginStep.USERS, data))
+
+    def _take_users(self, link: BusConnection, data: bytes) -> None:
+        """Process `data`, the answer to the request for the users on `link`. A repeated login may bring a second one."""
+        if not link.outgoing or not link.login.wants_users or self.shared_users is None:
+            return
+        link.login.wants_users = False
+        if link.is_admitted and self._may_share_users(link) and (member := self._cluster.member_of_link(link.id)):
+            self._answered = {member.id, *(node for node in self._answered if node in self._cluster.members)}
+            if data:
+                self.shared_users.import_users(data, link.peer)
+        self._stop_waiting_for_users(link)
+
+    def _stop_waiting_for_users(self, link: BusConnection) -> None:
+        """Note that `link` has brought its member's users, or never will."""
+        self._first_links.discard(link)
+        if not self._first_links:
+            self._has_users.set()
 
     def on_message_without_login(self, link: BusConnection) -> None:
         """Close `link`, whose peer has sent another message instead of the login."""
@@ -125,6 +208,7 @@ class BusLogins:
     def on_lost(self, link: BusConnection) -> None:
         """Forget the closed `link`."""
         self._stop_waiting(link)
+        self._stop_waiting_for_users(link)
 
     def on_given_up(self, link: BusConnection) -> None:
         """Explain why the state machine has waited in vain for `link`, if its peer has ignored the login.
@@ -153,7 +237,7 @@ class BusLogins:
 
     def _on_logins_changed(self) -> None:
         """Discard the keys, because a user or a setting that they depend on has changed."""
-        self._keys = None
+        self._keys.clear()
         self._review_soon()
 
     def _review_soon(self, delay_s: float = _REVIEW_DELAY_S) -> None:
@@ -165,44 +249,63 @@ class BusLogins:
             self._review_timer = self._loop.call_later(delay_s, self._review)
 
     def _review(self) -> None:
-        """Repeat the logins that are not valid. Once those of all members are, require the login and close the others."""
+        """Repeat the logins whose keys have changed. Once those of all members are valid, close the other links."""
         self._review_timer = None
+        self._set_level(self._choose_level())
         keys = self.keys
-        outdated = [link for link in self._links.values() if link.is_admitted and not link.login.is_valid(keys)]
-        for link in outdated:
+        admitted = [link for link in self._links.values() if link.is_admitted]
+        for link in admitted:
             if keys.offered and link.login.tried_keys != keys and self._understands_login(link):
                 link.send_login(link.login.begin(keys))
         if not self._is_wanted:
-            self._set_required(False)
-        elif self._list_awaited_members():
+            return
+        if not self._list_awaited_members(self._cluster.bus_login or LoginLevel.DIGEST):
+            for link in admitted:
+                if not link.login.is_valid(keys):
+                    link.abort()
+        if self._list_awaited_members(LoginLevel.PASSWORD):
             self._review_soon(_REVIEW_INTERVAL_S)
-        else:
-            self._set_required(True)
-            for link in outdated:
-                link.abort()
+
+    def _choose_level(self) -> LoginLevel:
+        """Return the highest level that shuts out no member. A login that has been required stays so.
+
+        An empty node that is alone accepts digests, because the cluster that it will join may know no more.
+        """
+        if not self._is_wanted:
+            return LoginLevel.NONE
+        if not self.is_required and self._list_awaited_members(LoginLevel.DIGEST):
+            return LoginLevel.NONE
+        is_unused = len(self._cluster.members) == 1 and not self._cluster.myself.slot_count
+        has_password = bool(self._get_keys(LoginLevel.PASSWORD).accepted)
+        if is_unused or not has_password or self._list_awaited_members(LoginLevel.PASSWORD):
+            return LoginLevel.DIGEST
+        return LoginLevel.PASSWORD
 
     def _understands_login(self, link: BusConnection) -> bool:
         """Return whether `link` can take a login message now. Redis would apply the blank header to a known member."""
         member = self._cluster.member_of_link(link.id)
         return link.login.is_supported or (link.outgoing and member is not None and member.is_hashslot)
 
-    def _set_required(self, is_required: bool) -> None:
-        """Record in nodes.conf whether the login is required, if that has changed."""
-        if is_required != self._cluster.requires_bus_login:
-            self._cluster.set_bus_login(is_required)
+    def _set_level(self, level: LoginLevel) -> None:
+        """Require `level`, and record that in nodes.conf, if it has changed."""
+        previous = self._cluster.bus_login
+        if level is not previous:
+            self._cluster.set_bus_login(level)
             self._save()
-            log.log(NOTICE, "Cluster bus links %s log in from now on", "must" if is_required else "need not")
+            if LoginLevel.NONE in (previous, level):
+                log.log(NOTICE, "Cluster bus links %s log in from now on", "must" if level else "need not")
 
-    def _list_awaited_members(self) -> list[Member]:
-        """Return the members that would lose contact if only links with a valid login were kept."""
-        return [member for member in self._cluster.gossip.members.others() if self._lacks_login(member)]
+    def _list_awaited_members(self, level: LoginLevel) -> list[Member]:
+        """Return the members that would lose contact if only links with a valid login of `level` were kept."""
+        return [member for member in self._cluster.gossip.members.others() if self._lacks_login(member, level)]
 
-    def _lacks_login(self, member: Member) -> bool:
-        """Return whether a link of `member` is admitted without a valid login, or it has yet to show that it can log in."""
+    def _lacks_login(self, member: Member, level: LoginLevel) -> bool:
+        """Return whether a link of `member` is admitted below `level`, or it has yet to show that it can reach that."""
         outbound, inbound = (link and self._links.get(link.id) for link in (member.link, member.inbound_link))
-        if not self._cluster.requires_bus_login and not (outbound and outbound.is_admitted):
+        if self._cluster.bus_login < level and not (outbound and outbound.is_admitted):
             return True
-        return any(link.is_admitted and not link.login.is_valid(self.keys) for link in (outbound, inbound) if link)
+        keys = self._get_keys(level)
+        return any(link.is_admitted and not link.login.is_valid(keys) for link in (outbound, inbound) if link)
 
     def build_info_fields(self) -> dict[str, int | str]:
         """Return the fields of INFO cluster about the login."""
@@ -211,7 +314,7 @@ class BusLogins:
             "cluster_bus_requires_login": int(self.is_required),
             "cluster_bus_open": int(is_exposed and bus_keys.has_password(self._users, self._config)),
         }
-        if self._is_wanted and (awaited := self._list_awaited_members()):
+        if self._is_wanted and (awaited := self._list_awaited_members(LoginLevel.DIGEST)):
             fields["cluster_bus_login_waiting_for"] = " ".join(member.id for member in awaited if not member.in_handshake)
         if self._refusal and self._loop.time() - self._refused_s < _REFUSAL_SHOWN_S:
             fields["cluster_bus_refusal"] = self._refusal

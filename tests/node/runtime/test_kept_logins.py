@@ -5,7 +5,8 @@ from contextlib import contextmanager
 import pytest
 import redis
 
-from tests.support.processes.ports import free_port
+from tests.support.processes.polling import until
+from tests.support.processes.ports import find_free_port_range, free_port
 from tests.support.processes.server_run import ServerRun, client_of
 
 pytestmark = pytest.mark.real
@@ -47,3 +48,24 @@ def test_masterauth_follows_the_kept_password_if_it_was_the_configured_one(tmp_p
         client.config_set("requirepass", "new")
     with run_until_killed(tmp_path, "old", "new", "--masterauth", "old") as client:
         assert client.config_get("masterauth") == {"masterauth": "new"}
+
+
+def test_member_without_its_files_accepts_no_deleted_user_from_its_first_reply(tmp_path):
+    ports = [first_port := find_free_port_range(2), first_port + 1]
+    directories = [tmp_path / str(port) for port in ports]
+
+    def start(index):
+        directories[index].mkdir(exist_ok=True)
+        options = ("--port", str(ports[index]), "--cluster-enabled", "yes", "--keep-changes", "yes")
+        return ServerRun("hashslot", directories[index], *options, "--requirepass", "pw", "--user", "former on >f +@all")
+
+    with start(0).wait_until_ready(), client_of(ports[0], password="pw") as first:
+        with start(1).wait_until_ready(), client_of(ports[1], password="pw") as second:
+            first.execute_command("CLUSTER MEET", "127.0.0.1", ports[1])
+            until(lambda: f":{ports[0]}@" in (directories[1] / "nodes.conf").read_text(), "joined")
+            for client in (first, second):
+                client.execute_command("ACL DELUSER", "former")
+        (directories[1] / "kept-logins.json").unlink()
+        revoked = client_of(ports[1], username="former", password="f")
+        with start(1).wait_until_ready(), revoked, pytest.raises(redis.AuthenticationError):
+            revoked.ping()

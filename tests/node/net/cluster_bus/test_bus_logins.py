@@ -8,11 +8,12 @@ import pytest
 from hashslot.client.replies import parse_info_fields
 from hashslot.gossip.codec import decode, encode
 from hashslot.gossip.ids import BUS_PORT_OFFSET
-from hashslot.gossip.login import NONCE_BYTES, Keys, LinkLogin, LoginStep
+from hashslot.gossip.login import NONCE_BYTES, Keys, LinkLogin, LoginLevel, LoginStep
 from hashslot.gossip.messages import MessageType, Ping
 from hashslot.node.access.bus_keys import derive_keys, has_password
 from hashslot.node.access.user import hash_password
 from hashslot.node.net.cluster_bus import bus_logins
+from hashslot.node.runtime.kept_logins import KeptLogins
 from tests.support.fakes.machines import ME, B, C
 from tests.support.simulated.network import NetworkLoop
 from tests.support.simulated.shards import PORTS, E, Shards, connect_wire_client
@@ -265,4 +266,92 @@ def test_only_passwords_of_users_that_may_act_as_nodes_open_the_bus(users, setti
         name, *rules = line.encode().split()
         node.users.set_user(name, rules)
     assert has_password(node.users, node.config) == is_closed
-    assert derive_keys(node.users, node.config).accepted == {hash_password(each.encode()) for each in accepted}
+    shown = {hash_password(each.encode()) for each in accepted}
+    digests = {key for key in derive_keys(node.users, node.config, accepts_digests=True).accepted if len(key) == 64}
+    assert digests == shown
+
+
+def list_levels(world):
+    return {member.node.cluster.bus_login for member in world.nodes.values()}
+
+
+def start_with_digest(world, password):
+    newcomer = start_newcomer(world)
+    run(newcomer, "ACL", "SETUSER", "copy", "on", b"#" + hash_password(password), "+psync")
+    return newcomer
+
+
+@pytest.mark.parametrize("is_invited", [False, True])
+@pytest.mark.parametrize("password", [b"old", b"adm1n"])
+def test_digest_from_acl_list_is_not_enough_to_join(password, is_invited):
+    world = start_cluster()
+    for member in world.nodes.values():
+        run(member, "ACL", "SETUSER", "admin", "on", ">adm1n", "+@all")
+    world.until(lambda: list_levels(world) == {LoginLevel.PASSWORD}, 5000)
+    world.kill(E)
+    world.start_again(ME)
+    newcomer = start_with_digest(world, password)
+    if is_invited:
+        run(world.nodes[ME], "CLUSTER", "MEET", IP, NEW_PORT)
+    else:
+        run(newcomer, "CLUSTER", "MEET", IP, PORTS[ME])
+    world.advance(3 * TIMEOUT_MS)
+    assert len(newcomer.node.cluster.members) == 1 and len(world.nodes[ME].node.cluster.members) == len(PORTS)
+
+
+def test_digests_count_while_a_member_knows_no_more_and_no_link_breaks():
+    world = start_cluster()
+    links = list_link_ids(world)
+    *others, last = world.nodes.values()
+    run(last, "ACL", "SETUSER", "default", "resetpass", ">new")
+    for member in others:
+        run(member, "CONFIG", "SET", "requirepass", "new", "masterauth", "new")
+    world.advance(3 * TIMEOUT_MS)
+    assert is_protected(world) and {member.node.cluster.bus_login for member in others} == {LoginLevel.DIGEST}
+    run(last, "CONFIG", "SET", "masterauth", "new")
+    world.until(lambda: list_levels(world) == {LoginLevel.PASSWORD}, 3000)
+    assert list_link_ids(world) == links
+
+
+def test_password_can_be_rotated_with_restarts_although_each_node_knows_one():
+    world = start_cluster()
+    world.until(lambda: list_levels(world) == {LoginLevel.PASSWORD}, 5000)
+    for member in world.nodes.values():
+        run(member, "ACL", "SETUSER", "default", b"#" + hash_password(b"new"))
+    for node in PORTS:
+        world.nodes[node].settings |= {"requirepass": "new", "masterauth": "new"}
+        world.start_again(node)
+        run(world.nodes[node], "ACL", "SETUSER", "default", b"#" + hash_password(b"old"))
+        world.until(lambda: is_connected(world) and is_protected(world), 10_000)
+
+
+def keep_logins(world, node):
+    member = world.nodes[node]
+    for name in ("app", "ops"):  # As options would.
+        member.node.users.set_user(name.encode(), [b"on", b">" + name.encode()])
+    member.io.bus.logins.shared_users = KeptLogins(member.node.config, member.node.users, lambda: member.node.now_ms)
+
+
+@pytest.mark.parametrize("starts_first", [False, True])
+@pytest.mark.parametrize("password", ["", "old"])
+def test_node_that_was_down_takes_the_later_changes_of_users(password, starts_first):
+    world = Shards(requirepass=password, masterauth=password)
+    for node in PORTS:
+        keep_logins(world, node)
+        run(world.nodes[node], "ACL", "SETUSER", "temporary", "on", ">t")
+        run(world.nodes[node], "ACL", "SETUSER", "ops", "off")
+    world.advance(100)
+    world.kill(E)
+    others = [node for node in PORTS if node != E]
+    for node in others:
+        run(world.nodes[node], "ACL", "DELUSER", "app", "temporary")
+        run(world.nodes[node], "ACL", "SETUSER", "ops", "on")
+    expected = world.nodes[ME].node.users.format_acl_lines()
+    if starts_first:
+        world.kill(*others)
+    for node in [E, *others] if starts_first else [E]:
+        world.start_again(node)
+        keep_logins(world, node)
+        world.advance(300)
+    world.until(lambda: is_connected(world), 10_000)
+    assert [member.node.users.format_acl_lines() for member in world.nodes.values()] == [expected] * len(PORTS)
