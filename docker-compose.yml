@@ -39,7 +39,6 @@ x-node: &node
   pull_policy: never  # The image is in no registry. node-0 builds it.
   command: [
     "--cluster-node-timeout", "5000",
-    "--appendonly", "yes",
     "--shutdown-on-sigterm", "failover",
   ]
   restart: unless-stopped  # After a crash or a reboot. A shard waits for a node that alone has its latest writes.

@@ -11,7 +11,6 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Mapping, Sequence
-from itertools import pairwise
 from pathlib import Path
 
 from deploy.image import access, bitnami_start, grokzen, members, network
@@ -34,7 +33,8 @@ from deploy.image.variables import (
     read_own_settings,
     take_rotation_settings,
 )
-from hashslot.local.launching.node_options import format_arguments, list_option_names, may_restrict_default_user
+from hashslot.local.launching.node_options import format_arguments, may_restrict_default_user
+from hashslot.local.spec.options import NodeOptions
 from hashslot.node.base.hidden_passwords import hide_passwords
 
 _OFFICIAL_IMAGE_HINT = (
@@ -47,14 +47,15 @@ def prepare_whole_cluster(arguments: Sequence[str], variables: Variables) -> lis
     """Start any standalone servers beside the cluster, and return the command line of `hashslot up`."""
     environ = variables.remaining
     has_variables = any(environ[name] for name in environ if name.startswith("HASHSLOT_") or name in GROKZEN_VARIABLES)
-    if not has_variables and not list_option_names(arguments) & {"nodes", "shards", "standalone", "rehearse"}:
+    given = NodeOptions.parse(arguments)
+    if not has_variables and not given.names & {"nodes", "shards", "standalone", "rehearse"}:
         print(_OFFICIAL_IMAGE_HINT, file=sys.stderr)
     arguments = add_volume_options(arguments, read_mounts())
     cluster = grokzen.read_grokzen_cluster(variables, arguments, network.lookup_ipv4)
     leave_root(find_directory(arguments), arguments, environ)
     client_ip = network.read_client_ip(environ) or cluster.client_ip
     options = read_own_settings(environ) | cluster.options
-    if list_option_names(arguments) & {"sync", "async"}:
+    if given.names & {"sync", "async"}:
         options.pop("sync-eligible", None)
     access.protect_whole_cluster([*format_arguments(options), *arguments], environ)
     for port in cluster.standalone_ports:
@@ -81,7 +82,7 @@ def add_volume_options(arguments: Sequence[str], mounts: Sequence[Path]) -> list
     The container outlives a node that crashes, so the launcher restarts the nodes of a cluster that keeps its data. The
     servers of tests stay temporary, because the control port does not reset a cluster that has a directory.
     """
-    if any(argument.partition("=")[0] in ("--standalone", "--rehearse", "--control-port") for argument in arguments):
+    if NodeOptions.parse(arguments).names & {"standalone", "rehearse", "control-port"}:
         return list(arguments)
     if find_directory(arguments) is None and is_mounted(OFFICIAL_DIRECTORY, mounts):
         arguments = ["--dir", str(OFFICIAL_DIRECTORY), *arguments]
@@ -104,7 +105,7 @@ def _start_standalone_server(port: int, cluster_options: Mapping[str, str]) -> N
 def prepare_member(arguments: Sequence[str], variables: Variables) -> list[str]:
     """Write the nodes.conf of one of HASHSLOT_MEMBERS or of a node added to them, and return its node's command line."""
     # Imported late, because it delays the start of a single server.
-    from deploy.image.member_mode import complete_mode, expand_options, parse_options
+    from deploy.image.member_mode import complete_options, parse_options, read_settings
     from hashslot.node.aof.room import make_room_for_start
 
     environ = variables.remaining
@@ -116,29 +117,22 @@ def prepare_member(arguments: Sequence[str], variables: Variables) -> list[str]:
     config = members.read_container_config(environ, hostname)
     if is_new := not members.has_nodes_conf(directory):
         members.require_own_port(config, environ.get("HASHSLOT_PORT", ""))
-    arguments = expand_options(_respell_sync_option(arguments, environ))
+    given = parse_options(arguments)
     options = read_own_settings(environ) | {"dir": str(directory), "cluster-enabled": "yes"}
-    has_own_users = may_restrict_default_user(parse_options([*format_arguments(options), *arguments], {}))
+    has_own_users = may_restrict_default_user(read_settings(NodeOptions.from_settings(options) + given))
     if (rotation := take_rotation_settings(variables)) and has_own_users:
         raise ContainerConfigError(
             f"The command has an aclfile or defines the default user. Remove {' and '.join(ROTATION_VARIABLES)}, "
             "and change the password in that user's rules."
         )
     options |= rotation
-    settings = parse_options([*format_arguments(options), *arguments], {})
+    settings = read_settings(NodeOptions.from_settings(options) + given)
     access.protect_member(settings, directory, environ, is_rotating=bool(rotation))
     # deploy/rotate_password reads the second field.
     write_target({"check": members.choose_health_check(config), "own_users": "yes" if has_own_users else "no"})
-    options |= members.prepare_member(config, hostname, directory) | {"keep-changes": "yes"}
-    arguments = [*format_arguments(network.exclude_podman_forwarder(options, environ)), *arguments]
-    return ["hashslot", "node", *complete_mode(arguments, directory, is_new=is_new)]
-
-
-def _respell_sync_option(arguments: Sequence[str], environ: Mapping[str, str]) -> list[str]:
-    """Return `arguments` with yes or no where an earlier Compose file has passed HASHSLOT_SYNC on to --sync-eligible."""
-    passed_on = ("--sync-eligible", environ.get("HASHSLOT_SYNC"))
-    value = "yes" if read_flag(environ, "HASHSLOT_SYNC") else "no"
-    return [value if (option, argument) == passed_on else argument for option, argument in pairwise(["", *arguments])]
+    options |= members.prepare_member(config, hostname, directory)
+    given = NodeOptions.from_settings(network.exclude_podman_forwarder(options, environ)) + given
+    return ["hashslot", "node", *complete_options(given, directory, is_new=is_new).arguments]
 
 
 def prepare_bitnami_node(arguments: Sequence[str], variables: Variables) -> list[str]:

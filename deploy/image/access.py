@@ -14,17 +14,20 @@ import msgspec
 
 from deploy.healthcheck import YES_SPELLINGS
 from deploy.image.modes import find_directory
+from deploy.image.mounts import has_data
 from deploy.image.variables import NO_PASSWORD, REUSE_PASSWORD, ContainerConfigError, list_set_variables, read_flag
 from hashslot.local.errors import LaunchError
-from hashslot.local.launching.node_options import list_option_names, may_restrict_default_user, share_includes
+from hashslot.local.launching.node_options import may_restrict_default_user
+from hashslot.local.spec.options import NO_OPTIONS, USER_PREFIX, NodeOptions
 from hashslot.node.base.files import write_atomically
 from hashslot.node.settings.config import Config
 
 if TYPE_CHECKING:
-    from hashslot.local.launching.protection import Protection
+    from hashslot.local.spec.protection import Protection
 
 PROTECTION_FILE = "protection.json"
-_ACCESS_OPTIONS = {"include", "include-shared", "aclfile", "user", "requirepass", "tls-port", "tls-cluster"}
+_ACCESS_OPTIONS = {"include", "include-shared", "", "aclfile", "requirepass", "tls-port", "tls-cluster"}
+"""The options that can protect a server, besides its users. "" is a configuration file."""
 _ACL_FILE_VARIABLE = re.compile(r"(?i)(REDIS|VALKEY|HASHSLOT)_ACL_?FILE(_FILE)?")
 _OPTION_VARIABLES = ("REDIS_ARGS", "REDIS_EXTRA_FLAGS", "VALKEY_EXTRA_FLAGS")
 """The variables that hold options. They remain in the environment only if the server has not got those."""
@@ -46,7 +49,7 @@ def protect_member(config: Config, directory: Path, environ: Mapping[str, str], 
 
     Raises: ContainerConfigError if it may not; OSError if the file cannot be read or written.
     """
-    from hashslot.local.launching.protection import Protection, make_private
+    from hashslot.local.spec.protection import Protection, make_private
 
     path = directory / PROTECTION_FILE
     try:
@@ -54,21 +57,16 @@ def protect_member(config: Config, directory: Path, environ: Mapping[str, str], 
     except ValueError as error:
         raise ContainerConfigError(f"{path} is damaged ({error}). Check HASHSLOT_PASSWORD, and delete the file.") from None
     in_kubernetes = "every pod of Kubernetes can reach this one" if environ.get("KUBERNETES_SERVICE_HOST") else ""
-    before = stored or Protection(requires_login=_has_required_bus_login(directory))
-    protection = _decide(before, config, environ, in_kubernetes, is_rotating=is_rotating)
+    protection = _decide(stored or Protection(), config, environ, in_kubernetes, is_rotating=is_rotating)
+    is_unrecorded = stored is None and (has_data(directory) or (directory / "nodes.conf").exists())
+    if is_unrecorded and not protection.requires_login and not read_flag(environ, NO_PASSWORD):
+        raise ContainerConfigError(
+            f"This volume has data, but no {PROTECTION_FILE} that shows whether it has had a password. "
+            f"Set HASHSLOT_PASSWORD. To run without one, set {NO_PASSWORD}=yes once."
+        )
     make_private(directory, keeps_group=stored is not None)
     if protection != stored:
         write_atomically(path, msgspec.json.encode(protection), 0o600)
-
-
-def _has_required_bus_login(directory: Path) -> bool:
-    """Return whether the nodes.conf in `directory` shows that its node has had a password. Raises: OSError."""
-    from hashslot.cluster.startup.nodes_conf import NodesConfError, parse_nodes_conf
-
-    try:
-        return parse_nodes_conf((directory / "nodes.conf").read_bytes()).requires_bus_login
-    except FileNotFoundError, NodesConfError:  # The node reports a damaged file.
-        return False
 
 
 def protect_whole_cluster(arguments: Sequence[str], environ: Mapping[str, str]) -> None:
@@ -76,7 +74,7 @@ def protect_whole_cluster(arguments: Sequence[str], environ: Mapping[str, str]) 
 
     Raises: ContainerConfigError if it may not.
     """
-    from hashslot.local.launching.protection import Protection
+    from hashslot.local.spec.protection import Protection
 
     if (config := read_access_settings(["up", *arguments])) is not None:
         _decide(Protection(), config, environ)
@@ -86,7 +84,7 @@ def _decide(
     stored: Protection, config: Config, environ: Mapping[str, str], exposure: str = "", *, is_rotating: bool = False
 ) -> Protection:
     """Call `decide_protection` with the container's variables. Raises: ContainerConfigError."""
-    from hashslot.local.launching.protection import Remedies, decide_protection, is_loopback
+    from hashslot.local.spec.protection import Remedies, decide_protection, is_loopback
 
     if not is_loopback(address := environ.get("HASHSLOT_ADDRESS") or "127.0.0.1"):
         exposure = f"HASHSLOT_ADDRESS is {address}"
@@ -108,19 +106,19 @@ def read_access_settings(arguments: Sequence[str]) -> Config | None:
     import click
 
     from hashslot.cli.main import expand_setting_options
-    from hashslot.local.launching.cluster_dir import CorruptManifestError, read_manifest, remove_options
+    from hashslot.local.launching.cluster_dir import CorruptManifestError, read_manifest
     from hashslot.node.runtime.configuration import read_config
     from hashslot.node.settings.config_file import ConfigFileError
 
     with suppress(click.BadParameter, ConfigFileError, CorruptManifestError, OSError):
-        options = list(expand_setting_options(arguments[1:]))
+        options = NodeOptions.parse(expand_setting_options(arguments[1:]))
         if arguments[0] == "up":
             manifest = read_manifest(directory) if (directory := find_directory(arguments)) else None
-            stored = manifest.options if manifest and "--no-password" not in options else ()
-            options = share_includes([*stored, *options])
-        elif "-" in options:  # Only the node may read its standard input.
+            stored = manifest.options if manifest and "no-password" not in options else NO_OPTIONS
+            options = (stored + options).share_includes()
+        elif "-" in arguments:  # Only the node may read its standard input.
             return None
-        return read_config(remove_options(options, list_option_names(options) - _ACCESS_OPTIONS))
+        return read_config(options.only({*_ACCESS_OPTIONS, *(USER_PREFIX + name for name in options.users)}).arguments)
     return None
 
 
@@ -148,7 +146,7 @@ def refuse_ignored_protection(config: Config, environ: Mapping[str, str], findin
         findings.append("The default user's rules REPLACE the password. Set it in those rules.")
     if not findings or read_flag(environ, NO_PASSWORD):
         return
-    from hashslot.local.launching.protection import read_protection
+    from hashslot.local.spec.protection import read_protection
 
     with _translate_errors():
         if not read_protection(config).requires_login:

@@ -205,9 +205,9 @@ def _create_cluster(node: BitnamiNode, replicas: int, arguments: Sequence[str], 
 
 def _read_login(arguments: Sequence[str]) -> ConnectOptions:
     """Return how to connect to nodes that have the same password and certificates as the one with `arguments`."""
-    from hashslot.local.launching.node_options import choose_admin_login
     from hashslot.local.launching.tls_setup import build_client_options
     from hashslot.node.runtime.configuration import read_config
 
     config = read_config(arguments)
-    return ConnectOptions(*choose_admin_login(config), tls=build_client_options(config))
+    login = (config.masteruser, config.masterauth) if config.masteruser else ("", config.requirepass)
+    return ConnectOptions(*login, tls=build_client_options(config))

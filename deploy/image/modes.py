@@ -10,11 +10,11 @@ from enum import Enum
 from pathlib import Path
 
 from deploy.image.variables import Variables, is_server_image
-from hashslot.local.launching.node_options import list_option_names
+from hashslot.local.spec.options import NodeOptions
 
 _TOP_LEVEL_OPTIONS = ("--version", "--help", "-h")
 """Options that belong to `hashslot` itself rather than to a subcommand."""
-_SINGLE_SERVER_OPTIONS = {"cluster-enabled", "cluster-config-file", "cluster-port", "replicaof", "slaveof", "tls-port"}
+_SINGLE_SERVER_OPTIONS = {"cluster-enabled", "cluster-config-file", "cluster-port", "replicaof", "tls-port"}
 """Options that `hashslot up` refuses, so that a command with one of them can only be meant for redis-server."""
 _BITNAMI_COMMANDS = ("/opt/bitnami/scripts/redis-cluster/run.sh", "/run.sh")
 _BITNAMI_SERVER_SCRIPT = "/opt/bitnami/scripts/redis/run.sh"
@@ -82,20 +82,14 @@ def _choose_default_mode(options: Sequence[str], variables: Variables, prefers_s
         return Mode.MEMBER
     if variables.has("REDIS_NODES"):
         return Mode.BITNAMI_NODE
-    if prefers_server or list_option_names(options) & _SINGLE_SERVER_OPTIONS:
+    if prefers_server or NodeOptions.parse(options).names & _SINGLE_SERVER_OPTIONS:
         return Mode.SERVER
     return Mode.WHOLE_CLUSTER
 
 
 def find_option(arguments: Sequence[str], name: str) -> str | None:
     """Return the last value of the option `name` in `arguments`, in any of its three spellings, or None if it is absent."""
-    found = None
-    for argument, following in zip(arguments, [*arguments[1:], ""], strict=False):
-        if argument.lower() == f"--{name}":
-            found = following
-        elif argument.lower().startswith((f"--{name} ", f"--{name}=")):
-            found = argument[len(name) + 3 :].strip()
-    return found
+    return NodeOptions.parse(arguments).get(name)
 
 
 def find_directory(arguments: Sequence[str]) -> Path | None:

@@ -14,6 +14,7 @@ from hashlib import sha256
 from pathlib import Path
 
 from deploy.healthcheck import YES_SPELLINGS
+from hashslot.node.settings.durability import DURABLE_STORAGE
 
 GROKZEN_VARIABLES = ("IP", "INITIAL_PORT", "MASTERS", "SLAVES_PER_MASTER", "BIND_ADDRESS", "STANDALONE", "SENTINEL")
 _BITNAMI_VARIABLES = (
@@ -204,7 +205,7 @@ def read_own_settings(environ: Mapping[str, str]) -> dict[str, str]:
         settings["target"] = target
     if read_flag(environ, "HASHSLOT_SYNC"):
         # The containers of one machine lose power together. Only an fsynced AOF then keeps a node in its in-sync set.
-        settings |= {"sync-eligible": "yes", "appendfsync": "always"}
+        settings |= {"sync-eligible": "yes", "appendfsync": DURABLE_STORAGE["appendfsync"]}
     elif environ.get("HASHSLOT_SYNC"):
         settings["sync-eligible"] = "no"
     if version := environ.get("HASHSLOT_REDIS_VERSION"):

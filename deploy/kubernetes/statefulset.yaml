@@ -41,8 +41,6 @@ spec:
           imagePullPolicy: IfNotPresent
           # Replication is synchronous, with `appendfsync always`. For a cache, set the variable HASHSLOT_SYNC to "no".
           args:
-            - --appendonly
-            - "yes"
             - --shutdown-on-sigterm  # A primary hands its slots to a replica before it exits.
             - failover
             - --cluster-node-timeout

@@ -5,7 +5,7 @@ and then all running nodes get them together (`access_switch.py`). The restarts 
 """
 
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 from msgspec import Struct
 
@@ -13,14 +13,14 @@ from hashslot.changes import logins
 from hashslot.changes.live_cluster import LiveCluster
 from hashslot.changes.logins import Login, UserRules
 from hashslot.changes.node_access import NodeAccess, read_users, survey_access
-from hashslot.changes.stored_options import merge_options
 from hashslot.changes.tls_checks import check_certificates, list_tls_candidates
 from hashslot.local.errors import LaunchError
 from hashslot.local.launching import tls_setup
 from hashslot.local.launching.children import SECRET_FILE
-from hashslot.local.launching.node_options import choose_admin_login, choose_replication_login, needs_launcher_login
-from hashslot.local.launching.protection import UP_REMEDIES, Protection, decide_protection, explain_exposure, read_protection
-from hashslot.local.launching.up_line import has_user_file, list_users, remove_users
+from hashslot.local.launching.node_options import choose_replication_login, needs_launcher_login
+from hashslot.local.spec.merging import change_options, has_user_file
+from hashslot.local.spec.options import USER_PREFIX, NodeOptions
+from hashslot.local.spec.protection import UP_REMEDIES, Protection, decide_protection, explain_exposure, read_protection
 from hashslot.node.access.launcher_login import CONTROL_USER
 from hashslot.node.access.user import DEFAULT_USER
 from hashslot.node.settings.config import Config
@@ -30,9 +30,7 @@ TLS_SETTINGS = (
     "tls-cert-file", "tls-key-file", "tls-key-file-pass", "tls-client-cert-file", "tls-client-key-file",
     "tls-client-key-file-pass", "tls-ca-cert-file", "tls-ca-cert-dir", "tls-auth-clients",
 )  # fmt: skip
-_LOGIN_SETTINGS = (
-    "user", "aclfile", "acl-pubsub-default", "requirepass", "masteruser", "masterauth", "primaryuser", "primaryauth",
-)  # fmt: skip
+_LOGIN_SETTINGS = ("aclfile", "acl-pubsub-default", "requirepass", "masteruser", "masterauth")
 
 
 class Access(Struct, frozen=True):
@@ -59,15 +57,15 @@ class AccessPlan(Struct, frozen=True):
 
     nodes: Sequence[NodeAccess]
     access: Access
-    switched_options: Sequence[str]
-    options: Sequence[str]
+    switched_options: NodeOptions
+    options: NodeOptions
     protection: Protection
     secret: str
     lines: Sequence[str]
     is_urgent: bool
 
 
-def plan_access(cluster: LiveCluster, settings: Mapping[str, str], *, no_password: bool, dry_run: bool) -> AccessPlan:
+def plan_access(cluster: LiveCluster, settings: NodeOptions, *, no_password: bool, dry_run: bool) -> AccessPlan:
     """Return the plan that gives `cluster` the logins and certificates of its stored options and the new `settings`.
 
     A generated certificate that is due is renewed at once, unless this is a `dry_run`.
@@ -76,8 +74,8 @@ def plan_access(cluster: LiveCluster, settings: Mapping[str, str], *, no_passwor
         remove the password without `no_password`; AdminError if a node does not answer.
     """
     setup = cluster.setup
-    requested = cluster.parse_options(merge_options(setup.manifest.options, settings))
-    if (requested.target or requested.renamed_commands) and not setup.secret:
+    requested = cluster.parse_options(change_options(setup.manifest.options, settings))
+    if (requested.target or requested.renamed_commands) and not needs_launcher_login(setup.settings):
         raise LaunchError(
             "The first target or rename-command could keep old and new nodes from replicating. "
             "Stop the cluster, and give it to `hashslot up`."
@@ -89,25 +87,31 @@ def plan_access(cluster: LiveCluster, settings: Mapping[str, str], *, no_passwor
     secret_file = setup.directory / SECRET_FILE  # A switch that was killed may have written it.
     secret = secret_file.read_text(encoding="utf-8") if secret_file.exists() else os.urandom(20).hex()
     tls = list_tls_candidates(setup.settings, requested)
-    nodes = list(survey_access(cluster, [setup.credentials, choose_admin_login(requested), (CONTROL_USER, secret)], tls))
+    candidates = [setup.credentials, ("", requested.requirepass), (CONTROL_USER, secret)]
+    candidates += [(requested.masteruser, requested.masterauth)] if requested.masteruser else []
+    nodes = list(survey_access(cluster, candidates, tls))
     has_rejected_tls = any(node.connect_options.tls is not tls[0] for node in nodes)
     if has_rejected_tls:
         lines.append("The certificates of the running nodes are no longer accepted, so all nodes load the present files.")
     elif has_tls_files:
         check_certificates(requested, [node.child for node in nodes])
 
+    if "requirepass" not in settings and (password := _find_changed_password(nodes, setup.settings)):
+        settings += NodeOptions.from_settings({"requirepass": password})
+        requested = cluster.parse_options(change_options(setup.manifest.options, settings))
+        lines.append("CONFIG SET has changed the password on the running nodes, and that change is stored.")
     kept_options, kept_names = _keep_changed_users(cluster, nodes, settings, requested)
     lines += [f"The user {name} has changed on the running nodes, and that change is stored." for name in kept_names]
-    options = merge_options(kept_options, settings)
+    options = change_options(kept_options, settings)
     config = cluster.parse_options(options)
     stored = setup.manifest.protection or read_protection(setup.settings)
     exposure = explain_exposure(config, setup.manifest.bind) if stored.requires_login else ""
     protection = decide_protection(stored, config, UP_REMEDIES, may_remove=no_password, may_reuse=True, exposure=exposure)
     secret = secret if needs_launcher_login(config) else ""
     access = _read_access(cluster, options, secret)
-    switched = {name: value for name, value in settings.items() if name in _LOGIN_SETTINGS + TLS_SETTINGS}
-    if "include" in settings and _read_access(cluster, merge_options(kept_options, switched), secret) != access:
-        switched["include"] = settings["include"]
+    switched = settings.only({*_LOGIN_SETTINGS, *TLS_SETTINGS, *(USER_PREFIX + name for name in settings.users)})
+    if "include" in settings and _read_access(cluster, change_options(kept_options, switched), secret) != access:
+        switched += settings.only(["include"])
     for node in nodes:
         lines += logins.describe_user_changes(node.users, access.users)
     if any(node.peer_login != access.peer_login for node in nodes):
@@ -124,8 +128,17 @@ def plan_access(cluster: LiveCluster, settings: Mapping[str, str], *, no_passwor
     stored_login = _choose_peer_login(setup.settings, setup.manifest.options, setup.secret)
     is_settled = is_complete and nodes[0].peer_login == stored_login and not rejects_replicas
     is_urgent = has_rejected_tls or has_rejected_login or (bool(lines) and not is_settled)
-    switched_options = merge_options(kept_options, switched)
+    switched_options = change_options(kept_options, switched)
     return AccessPlan(nodes, access, switched_options, options, protection, secret, list(dict.fromkeys(lines)), is_urgent)
+
+
+def _find_changed_password(nodes: Sequence[NodeAccess], stored: Config) -> str:
+    """Return the `requirepass` that all `nodes` have as their only password in place of the `stored` one, or ""."""
+    passwords = {node.requirepass for node in nodes}
+    if len(passwords) != 1 or (password := passwords.pop()) == stored.requirepass:
+        return ""
+    defaults = {node.users[DEFAULT_USER] for node in nodes}
+    return password if all(logins.replace_password(rules, password) == rules for rules in defaults) else ""
 
 
 def _explain_rejection(users: UserRules, login: Login, commands: Sequence[str] = ()) -> str:
@@ -147,8 +160,8 @@ def _renew_generated_certificate(cluster: LiveCluster, settings: Config, *, dry_
 
 
 def _keep_changed_users(
-    cluster: LiveCluster, nodes: Sequence[NodeAccess], settings: Mapping[str, str], requested: Config
-) -> tuple[list[str], list[str]]:
+    cluster: LiveCluster, nodes: Sequence[NodeAccess], settings: NodeOptions, requested: Config
+) -> tuple[NodeOptions, list[str]]:
     """Return the stored options with the users as commands have changed them on `nodes`, and those users' names.
 
     The new `settings`, which result in `requested`, prevail. A new `requirepass` replaces all passwords of the default user,
@@ -158,7 +171,7 @@ def _keep_changed_users(
     """
     setup = cluster.setup
     options = setup.manifest.options
-    named = list_users(merge_options((), settings))
+    named = settings.users
     sets_password = "requirepass" in settings and DEFAULT_USER not in named
 
     def apply_password(users: UserRules) -> UserRules:
@@ -167,7 +180,7 @@ def _keep_changed_users(
             return users
         return users | {DEFAULT_USER: logins.replace_password(users[DEFAULT_USER], requested.requirepass)}
 
-    has_file = has_user_file(requested, merge_options(options, settings))
+    has_file = has_user_file(requested, change_options(options, settings))
     is_file_named = has_file and ("aclfile" if requested.aclfile else "include") in settings
     changed = [apply_password(node.users) for node in nodes if node.has_unsaved_users and not is_file_named]
     kept = logins.choose_kept_users(changed, apply_password(read_users(setup.settings)), named) if changed else {}
@@ -176,7 +189,7 @@ def _keep_changed_users(
     kept_names = sorted(kept)
     if sets_password and DEFAULT_USER not in kept:
         users = read_users(requested)
-        if DEFAULT_USER in list_users(options):
+        if DEFAULT_USER in options.users:
             kept[DEFAULT_USER] = apply_password(users)[DEFAULT_USER]
         elif apply_password(users) != users:
             source = requested.aclfile or "an included file"
@@ -184,7 +197,7 @@ def _keep_changed_users(
     if kept.get(DEFAULT_USER) == logins.format_default_rules(requested.requirepass):
         kept[DEFAULT_USER] = None
     lines = [quote_user_rules(f"{name} {rules}") for name, rules in kept.items() if rules is not None]
-    return merge_options(remove_users(options, kept), {"user": "\n".join(lines)}), kept_names
+    return change_options(options, NodeOptions.from_settings({"user": "\n".join(lines)}), deleted_users=kept), kept_names
 
 
 def _explain_unsaved_users(cluster: LiveCluster, names: Sequence[str], settings: Config) -> str:
@@ -198,18 +211,18 @@ def _explain_unsaved_users(cluster: LiveCluster, names: Sequence[str], settings:
     return f"{problem} Put the rules that you want into the included file, and name it again: --setting include=FILE."
 
 
-def _read_access(cluster: LiveCluster, options: Sequence[str], secret: str) -> Access:
+def _read_access(cluster: LiveCluster, options: NodeOptions, secret: str) -> Access:
     """Return the logins and TLS settings of nodes with `options` and the launcher's `secret`."""
     settings = cluster.parse_options(options)
     return Access(
         read_users(settings),
         peer_login=_choose_peer_login(settings, options, secret),
-        admin_login=(CONTROL_USER, secret) if secret else choose_admin_login(settings),
+        admin_login=(CONTROL_USER, secret) if secret else ("", settings.requirepass),
         tls={name: settings.format_value(name) for name in TLS_SETTINGS if cluster.setup.settings.tls_cluster},
     )
 
 
-def _choose_peer_login(settings: Config, options: Sequence[str], secret: str) -> Login:
+def _choose_peer_login(settings: Config, options: NodeOptions, secret: str) -> Login:
     """Return the `masteruser` and `masterauth` of a node with `options`, from which `settings` are parsed."""
     chosen = choose_replication_login(settings, options, secret)
     return chosen.get("masteruser", settings.masteruser), chosen.get("masterauth", settings.masterauth)

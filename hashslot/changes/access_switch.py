@@ -18,10 +18,10 @@ from hashslot.changes.live_cluster import LiveCluster, get_host_port
 from hashslot.changes.logins import format_default_rules, replace_password
 from hashslot.changes.node_access import NodeAccess, read_users
 from hashslot.client.options import ConnectOptions
-from hashslot.local.launching.changed_logins import delete_changes
 from hashslot.local.launching.children import SECRET_FILE
-from hashslot.local.launching.protection import make_private
 from hashslot.local.launching.tls_setup import create_client_context
+from hashslot.local.spec.changed_logins import delete_changes
+from hashslot.local.spec.protection import make_private
 from hashslot.node.access.launcher_login import CONTROL_USER
 from hashslot.node.access.user import DEFAULT_USER
 from hashslot.node.base.files import write_atomically
@@ -54,7 +54,7 @@ def switch_access(cluster: LiveCluster, plan: AccessPlan) -> None:
         cluster.store_options()
         delete_changes([child.directory for child in setup.children])
         if not plan.secret:  # A client with a previous password may have read it.
-            secret_file.unlink(missing_ok=True)
+            setup.renew_secret()
         cluster.publish_nodes()
     if plan.lines:
         display.print_line("All running nodes have these logins and certificates, and they are stored.")

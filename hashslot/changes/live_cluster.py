@@ -7,7 +7,7 @@ cluster.json, and each step leaves a cluster that serves. That is why repeating 
 import copy
 import os
 import shutil
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
@@ -34,6 +34,7 @@ from hashslot.local.launching.tls_setup import build_client_options
 from hashslot.local.records.description import build_cluster_record, describe_cluster
 from hashslot.local.records.detached import find_detached
 from hashslot.local.records.run_directory import has_launcher, read_own_record, update_record
+from hashslot.local.spec.options import NodeOptions
 from hashslot.node.aof.retained_files import REMOVED_NODE_PREFIX, RETAINED_DIRECTORY, read_roles
 from hashslot.node.replication.discarded import DIRECTORY_NAME as DISCARDED_DIRECTORY
 from hashslot.node.settings.config import Config
@@ -95,7 +96,7 @@ class LiveCluster:
         addresses = {NodeId(child.id): get_host_port(child) for child in self.setup.children}
         return RemoteCluster(get_host_port(self.setup.children[0]), self.connect_options, own_addresses=addresses)
 
-    def parse_options(self, options: Sequence[str]) -> Config:
+    def parse_options(self, options: NodeOptions) -> Config:
         """Return the settings that the nodes would share with `options`. Raises: LaunchError if those are invalid."""
         setup = copy.copy(self.setup)
         setup.set_node_options(options)

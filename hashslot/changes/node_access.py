@@ -16,11 +16,12 @@ from hashslot.changes.live_cluster import LiveCluster, get_host_port
 from hashslot.changes.logins import Login, UserRules, format_rules, parse_rules
 from hashslot.client.options import ConnectOptions, TlsOptions
 from hashslot.client.replies import parse_info_fields
-from hashslot.local.launching import protection
 from hashslot.local.launching.children import ChildNode
 from hashslot.local.launching.readiness import require_admission
 from hashslot.local.launching.startup import READY_TIMEOUT_S
+from hashslot.local.spec import protection
 from hashslot.node.access.launcher_login import CONTROL_USER
+from hashslot.node.runtime.kept_logins import SETTINGS
 from hashslot.node.settings.config import Config
 from hashslot.node.settings.setting_types import to_text
 
@@ -37,6 +38,7 @@ class NodeAccess(Struct, frozen=True):
     """Whether a command may have changed `users`. Otherwise they differ from the stored ones only if a file was edited."""
     peer_login: Login
     """Its `masteruser` and `masterauth`."""
+    requirepass: str
     reads_secret: bool
     """Whether it was started with the launcher's secret."""
 
@@ -78,13 +80,14 @@ def _fetch_access(child: ChildNode, options: ConnectOptions) -> NodeAccess:
     with closing(AdminConnection(get_host_port(child), options)) as connection:
         users = fetch_user_rules(connection)
         fields = parse_info_fields(connection.execute("INFO", "cluster"))
-        values = reply_to_dict(connection.execute("CONFIG", "GET", "masteruser", "masterauth", "launcher-secret-file"))
+        values = reply_to_dict(connection.execute("CONFIG", "GET", *SETTINGS, "launcher-secret-file"))
     return NodeAccess(
         child,
         options,
         users,
         has_unsaved_users=fields.get("cluster_acl_unsaved") != "0",
         peer_login=(values["masteruser"], values["masterauth"]),
+        requirepass=values["requirepass"],
         reads_secret=bool(values["launcher-secret-file"]),
     )
 

@@ -7,7 +7,7 @@ can log in, it replicates, every other node has had an answer from it, and its a
 import shutil
 import socket
 import time
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 from contextlib import closing, suppress
 
 from hashslot.admin import display
@@ -22,7 +22,7 @@ from hashslot.formats.sentences import end_sentence
 from hashslot.health.observed import ObservedNode
 from hashslot.local.errors import LaunchError
 from hashslot.local.launching.children import ChildNode
-from hashslot.local.launching.node_options import group_options
+from hashslot.local.spec.options import NodeOptions
 from hashslot.local.supervisor import STOP_TIMEOUT_S, is_process_running
 from hashslot.node.base.files import write_atomically
 from hashslot.node.runtime import kept_settings
@@ -34,7 +34,7 @@ _REPORT_AFTER_S = 5.0
 class NodeRestart:
     """The restart of `child` with the present options of the cluster's setup. Call `stop`, and then `await_return`."""
 
-    def __init__(self, cluster: LiveCluster, node: ObservedNode, child: ChildNode, previous_options: Sequence[str]) -> None:
+    def __init__(self, cluster: LiveCluster, node: ObservedNode, child: ChildNode, previous_options: NodeOptions) -> None:
         """Prepare the restart of `child`, which runs with `previous_options` and has been observed as `node`."""
         self._cluster, self._node, self._child = cluster, node, child
         self._previous_options = previous_options
@@ -79,7 +79,7 @@ class NodeRestart:
                 require_settings(setup, remote, child, requested)
         except (LaunchError, AdminError) as error:
             cause = end_sentence(str(error))
-            has_new_options = group_options(setup.manifest.options) != group_options(self._previous_options)
+            has_new_options = setup.manifest.options != self._previous_options
             do_others_run = all(other.pid for other in setup.children if other is not child)
             if child.pid and not (has_new_options and do_others_run):
                 raise AdminError(f"the cluster has not become ready with {child.name}: {cause}") from None

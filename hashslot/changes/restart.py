@@ -31,35 +31,39 @@ from hashslot.changes.setting_changes import (
     explain_refused_writes,
     get_replica_minimums,
 )
-from hashslot.changes.stored_options import merge_options
 from hashslot.formats.quantities import format_bytes, format_count
 from hashslot.gossip.ids import NodeId
 from hashslot.local.errors import LaunchError
-from hashslot.local.launching import replication_mode
 from hashslot.local.launching.children import ChildNode
-from hashslot.local.launching.node_options import SYNC_SETTINGS, format_arguments
+from hashslot.local.launching.node_options import format_arguments
+from hashslot.local.spec import kept_cluster
+from hashslot.local.spec.merging import change_options
+from hashslot.local.spec.options import USER_PREFIX, NodeOptions
+from hashslot.local.spec.shared_files import locate_files, refuse_streams
 from hashslot.node.base.version import HASHSLOT_VERSION
+from hashslot.node.runtime import kept_logins
 from hashslot.node.settings.config import BY_NAME, describe_ineffective_settings
 from hashslot.node.text.terminal import format_command
 
 _REDIRECT_S = 1.0
 """How long a replaced primary keeps redirecting its clients before it stops."""
 _ASYNC_OPTION = "--setting sync-eligible=no"
-_LIVE_LOGIN_SETTINGS = frozenset(("user", "requirepass", "masteruser", "masterauth", "primaryuser", "primaryauth"))
 _MINIMUMS = ("min-sync-replicas", "min-replicas-to-write")
 """These fall before the first restart, so that no old value refuses writes. They rise only with each node's own restart."""
 
 
-def run_restart(cluster: LiveCluster, settings: Mapping[str, str], *, no_password: bool, yes: bool, dry_run: bool) -> None:
-    """Restart the nodes of `cluster` one at a time, with this version and with `settings` added to the stored options.
+def run_restart(cluster: LiveCluster, values: Mapping[str, str], *, no_password: bool, yes: bool, dry_run: bool) -> None:
+    """Restart the nodes of `cluster` one at a time, with this version, and with the settings in `values` as well.
 
-    No node restarts if the `settings` are only logins. `no_password` removes the password.
+    No node restarts if those are only logins. `no_password` removes the password.
 
     Raises: LaunchError or AdminError if a setting is refused, the cluster is not healthy, or a node does not return;
         Interrupted on Ctrl-C.
     """
     setup = cluster.setup
-    settings = _complete_mode(cluster, {"requirepass": "", **settings} if no_password else settings)
+    given = locate_files(NodeOptions.from_settings({"requirepass": "", **values} if no_password else values))
+    refuse_streams(given)
+    settings = _complete_mode(cluster, given)
     access = plan_access(cluster, settings, no_password=no_password, dry_run=dry_run)
     if access.is_urgent:
         for line in (*access.lines, "The logins and certificates are switched and stored before the rest is planned."):
@@ -71,7 +75,8 @@ def run_restart(cluster: LiveCluster, settings: Mapping[str, str], *, no_passwor
         return
     if len(access.nodes) < len(setup.children) or access.is_urgent:
         access = plan_access(cluster, settings, no_password=no_password, dry_run=dry_run)
-    if settings and _LIVE_LOGIN_SETTINGS.issuperset(settings) and all(node.reads_secret for node in access.nodes):
+    has_only_logins = all(name in kept_logins.SETTINGS or name.startswith(USER_PREFIX) for name in settings.names)
+    if settings and has_only_logins and all(node.reads_secret for node in access.nodes):
         _change_logins(cluster, access, yes=yes, dry_run=dry_run)
         return
     with cluster.connect() as remote:
@@ -82,8 +87,8 @@ def run_restart(cluster: LiveCluster, settings: Mapping[str, str], *, no_passwor
         changes = list(
             dict.fromkeys(change for child in children.values() for change in fetch_changes(setup, remote, child))
         )
-        requested = {BY_NAME[name].name for name in settings if name in BY_NAME}
-        included = cluster.parse_options(["--include", settings["include"]]).given_names if "include" in settings else ()
+        requested = settings.names & BY_NAME.keys()
+        included = cluster.parse_options(settings.only(["include"])).given_names if "include" in settings else ()
         requested |= setting_changes.list_chosen_indirectly(changes, requested, included, setup.required_storage)
         lines = [*access.lines, *_check_changes(cluster, remote, list(children.values()), changes, requested)]
         needed_replicas = max(get_replica_minimums(setup.settings).values())
@@ -127,21 +132,20 @@ def _change_logins(cluster: LiveCluster, access: AccessPlan, *, yes: bool, dry_r
 # Settings -------------------------------------------------------------------------------------------------------------
 
 
-def _complete_mode(cluster: LiveCluster, settings: Mapping[str, str]) -> Mapping[str, str]:
+def _complete_mode(cluster: LiveCluster, settings: NodeOptions) -> NodeOptions:
     """Return the user's `settings`, with synchronous mode if the cluster has never chosen a mode.
 
     Raises: LaunchError if they are invalid, or would give that mode weaker storage than it needs.
     """
     setup = cluster.setup
-    if setup.should_become_synchronous(merge_options(setup.manifest.options, settings)):
-        display.print_line(replication_mode.describe_new_mode(_ASYNC_OPTION))
-        settings = {**SYNC_SETTINGS, **settings}
-    config = cluster.parse_options(merge_options(setup.manifest.options, settings))
-    weaker = [name for name in replication_mode.list_weaker_storage(config) if name in settings]
-    if weaker and setup.is_persistent and replication_mode.is_synchronous(config):
+    if setup.should_become_synchronous(change_options(setup.manifest.options, settings)):
+        display.print_line(kept_cluster.describe_new_mode(_ASYNC_OPTION))
+        settings = kept_cluster.DEFAULT_MODE + settings
+    config = cluster.parse_options(change_options(setup.manifest.options, settings))
+    weaker = [f"{name} {value}" for name, value in kept_cluster.list_missing_storage(config).items() if name in settings]
+    if weaker and setup.is_persistent and kept_cluster.is_synchronous(config):
         raise LaunchError(
-            f"A synchronous cluster needs {weaker[0]} {replication_mode.SYNC_STORAGE[weaker[0]]} to restart unaided. "
-            f"To give up that mode, add {_ASYNC_OPTION}."
+            f"A synchronous cluster needs {weaker[0]} to restart unaided. To give up that mode, add {_ASYNC_OPTION}."
         )
     return settings
 
@@ -205,7 +209,7 @@ def _check_memory(cluster: LiveCluster, remote: RemoteCluster, children: Sequenc
 # Restarting -----------------------------------------------------------------------------------------------------------
 
 
-def _store_early(cluster: LiveCluster, stored_options: Sequence[str], settings: Mapping[str, str]) -> Sequence[str]:
+def _store_early(cluster: LiveCluster, stored_options: NodeOptions, settings: Mapping[str, str]) -> NodeOptions:
     """Add `settings` to the `stored_options` ahead of the other new ones, and return the result.
 
     A setting that all nodes switch together must also apply to a node that crashes, or that gets its previous options back.
@@ -216,14 +220,14 @@ def _store_early(cluster: LiveCluster, stored_options: Sequence[str], settings: 
     setup.set_node_options(stored_options)
     stored = build_node_config(setup, setup.children[0])
     changed = {name: value for name, value in settings.items() if stored.format_value(name) != value}
-    switched_options = merge_options(stored_options, changed)
+    switched_options = change_options(stored_options, NodeOptions.from_settings(changed))
     setup.set_node_options(switched_options)
     cluster.store_options()
     setup.set_node_options(new_options)
     return switched_options
 
 
-def _switch_aof(cluster: LiveCluster, children: Sequence[ChildNode], stored_options: Sequence[str]) -> Sequence[str]:
+def _switch_aof(cluster: LiveCluster, children: Sequence[ChildNode], stored_options: NodeOptions) -> NodeOptions:
     """Store the new value of `appendonly` once all `children` have the file that it loads. Return the stored options.
 
     Raises: AdminError if a node cannot write that file.
@@ -244,8 +248,8 @@ def _switch_aof(cluster: LiveCluster, children: Sequence[ChildNode], stored_opti
 
 
 def _switch_replication_settings(
-    cluster: LiveCluster, nodes: Collection[NodeId], requested: Collection[str], stored_options: Sequence[str]
-) -> Sequence[str]:
+    cluster: LiveCluster, nodes: Collection[NodeId], requested: Collection[str], stored_options: NodeOptions
+) -> NodeOptions:
     """Give the running `nodes` the `requested` ones of `MODE_SETTINGS`, and of `_MINIMUMS` if lower, and store those.
 
     Return the stored options.
@@ -281,7 +285,7 @@ def _await_synchronous_mode(cluster: LiveCluster, nodes: Collection[NodeId]) -> 
 
     Raises: AdminError if the mode does not start or end.
     """
-    if not replication_mode.is_synchronous(cluster.setup.settings):
+    if not kept_cluster.is_synchronous(cluster.setup.settings):
         with cluster.connect() as remote:
             remote.wait_until(
                 lambda observed: not any(primary.sync_state for primary in observed.primaries if primary.id in nodes),
@@ -294,7 +298,7 @@ def _await_synchronous_mode(cluster: LiveCluster, nodes: Collection[NodeId]) -> 
 
 
 def _restart_nodes(
-    cluster: LiveCluster, children: Mapping[NodeId, ChildNode], requested: set[str], previous_options: Sequence[str]
+    cluster: LiveCluster, children: Mapping[NodeId, ChildNode], requested: set[str], previous_options: NodeOptions
 ) -> None:
     """Restart `children` with the `requested` settings. The options are stored once one node has returned with them."""
     remaining = set(children)

@@ -75,7 +75,8 @@ def restart(settings: tuple[tuple[str, str], ...], no_password: bool, yes: bool,
     """
     from hashslot.changes.restart import run_restart
     from hashslot.local.launching.node_options import collect_settings
-    from hashslot.local.launching.suggestions import find_nearest_option, is_node_option
+    from hashslot.local.launching.suggestions import find_nearest_option
+    from hashslot.node.settings.config_file import is_node_option
 
     for name, _ in settings:
         if not is_node_option(name):

@@ -10,8 +10,8 @@ from hashslot.formats.printing import echo
 from hashslot.formats.tables import format_table
 from hashslot.gossip.ids import Address
 from hashslot.local.launching.node_options import saves_on_stop
-from hashslot.local.launching.replication_mode import describe_promise
 from hashslot.local.launching.tls_setup import get_client_files
+from hashslot.local.spec.kept_cluster import describe_promise
 from hashslot.node.native.choice import FALLBACK_REASON
 from hashslot.node.runtime.configuration import read_config
 from hashslot.node.text.terminal import format_command

@@ -35,6 +35,8 @@ _NOT_HEALTHY_STATUS = 1
 """The exit status if the nodes have been started and keep running, but the cluster is not healthy."""
 _TEMPORARY_FAILURE_STATUS = 75
 """EX_TEMPFAIL of sysexits.h."""
+_PASSWORD_VARIABLES = ("HASHSLOT_PASSWORD", "HASHSLOT_AUTH")
+"""The variables for the image's password, and for the login of the tools. Neither gives `hashslot up` a password."""
 
 
 def run_up(given: dict[str, Any], options: Sequence[str], flags: Sequence[str], *, detach: bool, as_json: bool) -> None:
@@ -88,7 +90,8 @@ def _build_launch_options(
 ) -> LaunchOptions:
     """Return the `LaunchOptions` for the parsed options of `hashslot up`. `options` are the arguments for each node."""
     from hashslot.local.launching.launch_options import LaunchOptions
-    from hashslot.local.launching.node_options import ASYNC_SETTINGS, REHEARSE_SETTINGS, SYNC_SETTINGS, override_includes
+    from hashslot.local.launching.node_options import ASYNC_SETTINGS, REHEARSE_SETTINGS, SYNC_SETTINGS
+    from hashslot.local.spec.options import NodeOptions
 
     defaults = dict(SYNC_SETTINGS if sync else ASYNC_SETTINGS if is_async else {})
     if given["no_password"]:
@@ -96,7 +99,9 @@ def _build_launch_options(
     if rehearse or control_port is not None:
         defaults |= REHEARSE_SETTINGS
     given |= {"directory": given["directory"] and given["directory"].absolute(), **({"nodes": 1} if standalone else {})}
-    return LaunchOptions(**given, clustered=not standalone, options=override_includes(options, defaults))
+    variable = next((name for name in _PASSWORD_VARIABLES if os.environ.get(name)), "")
+    arguments = NodeOptions.parse(options).complete(defaults).arguments
+    return LaunchOptions(**given, clustered=not standalone, options=arguments, password_variable=variable)
 
 
 def _run_cluster(requested: LaunchOptions, control_port: int | None, as_json: bool) -> None:

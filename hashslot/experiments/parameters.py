@@ -6,7 +6,7 @@ from typing import Any
 
 from hashslot.lab.load import REQUEST_TIMEOUT_S
 from hashslot.lab.load_spec import MAX_RATE, LoadSpec
-from hashslot.local.launching.suggestions import is_node_option
+from hashslot.node.settings.config_file import is_node_option
 from hashslot.node.text.numbers import parse_memory
 from hashslot.simulation.cluster import DEFAULTS as SIMULATOR_DEFAULTS
 from hashslot.simulation.values import ScenarioError, format_name, list_values, normalize_name

@@ -1,15 +1,17 @@
-"""Find nodes that differ in a setting on which the safety of the data depends, or lack one that their mode needs.
+"""Find nodes that differ in a setting on which the safety of the data depends or in their users, or lack durable storage.
 
 Any replica may become a primary, so a shard is only as safe as its weakest node. A difference may be intended, as during a
 rolling change, and is therefore a warning.
 """
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 
 from hashslot.gossip.ids import NodeId
 from hashslot.health.checks import Problem, Severity
 from hashslot.health.observed import ObservedCluster
+from hashslot.node.settings.durability import list_weaker_storage
+from hashslot.node.text.terminal import escape_text
 
 SAFETY_SETTINGS = {
     "appendonly": "which writes survive a restart",
@@ -25,8 +27,8 @@ SAFETY_SETTINGS = {
     "repl-ping-replica-period": "whether the replica of an idle primary counts as recent enough to replace it",
 }
 """The settings that are compared, each with what it decides."""
-_DURABLE_STORAGE = {"appendonly": "yes", "appendfsync": "always", "no-appendfsync-on-rewrite": "no"}
-"""With these settings, a synchronous node knows after any restart that its files have all acknowledged writes."""
+_LOGIN_RULES = ("on", "off", "nopass")
+_SHOWN_USERS = 10
 
 
 def find_weak_storage(observed: ObservedCluster, settings: Mapping[NodeId, Mapping[str, str]]) -> Iterator[Problem]:
@@ -34,7 +36,7 @@ def find_weak_storage(observed: ObservedCluster, settings: Mapping[NodeId, Mappi
     missing: dict[str, str] = {}
     weak = []
     for node, values in settings.items():
-        lacking = {name: value for name, value in _DURABLE_STORAGE.items() if values.get(name, value) != value}
+        lacking = list_weaker_storage(values)
         if lacking and observed.members[node].sync_state:
             missing |= lacking
             weak.append(node)
@@ -76,3 +78,33 @@ def _build_problem(observed: ObservedCluster, name: str, nodes_by_value: Mapping
         Severity.WARNING,
         nodes=tuple(node for value in others for node in nodes_by_value[value]),
     )
+
+
+def find_user_differences(
+    observed: ObservedCluster, users: Mapping[NodeId, Mapping[str, Sequence[str]]]
+) -> Iterator[Problem]:
+    """Yield a warning about the users that some nodes lack or have with other rules. `users` is by node and name.
+
+    Servers word the same permissions differently. If the cluster has several, only the logins are compared.
+    """
+    compares_permissions = len({observed.members[node].server for node in users}) == 1
+
+    def select_compared(rules: Sequence[str]) -> frozenset[str]:
+        """Return the `rules` that must be equal."""
+        return frozenset(rule for rule in rules if compares_permissions or rule in _LOGIN_RULES or rule.startswith("#"))
+
+    names: list[str] = []
+    unusual: set[NodeId] = set()
+    for name in sorted({name for rules in users.values() for name in rules}):
+        nodes_by_rules: dict[frozenset[str], list[NodeId]] = defaultdict(list)
+        for node, rules in users.items():
+            nodes_by_rules[select_compared(rules.get(name, ()))].append(node)
+        if len(nodes_by_rules) > 1:
+            names.append(escape_text(name))
+            unusual.update(*sorted(nodes_by_rules.values(), key=len, reverse=True)[1:])
+    if names:
+        nodes = tuple(node for node in users if node in unusual)
+        shown = ", ".join(names[:_SHOWN_USERS]) + (", ..." if len(names) > _SHOWN_USERS else "")
+        text = f"these users differ between {', '.join(map(observed.display_name, nodes))} and the other nodes: {shown}"
+        advice = "a revoked login may still work: compare ACL LIST, and repeat the change with `hashslot cluster call`"
+        yield Problem("users", text, advice, Severity.WARNING, nodes=nodes)

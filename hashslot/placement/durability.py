@@ -3,7 +3,9 @@
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
-DURABILITY_SETTINGS = ("sync-eligible", "target-sync-replicas", "min-sync-replicas", "appendonly", "appendfsync")
+from hashslot.node.settings.durability import DURABLE_STORAGE
+
+DURABILITY_SETTINGS = ("sync-eligible", "target-sync-replicas", "min-sync-replicas", *DURABLE_STORAGE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,11 +43,10 @@ def list_needed_settings(primaries: Collection[NodeDurability]) -> dict[str, str
     needed = {"sync-eligible": "yes"}
     if copies := min(int(model.get("min-sync-replicas", 0)) for model in models):
         needed["min-sync-replicas"] = str(copies)
-    if all(model.get("appendonly") == "yes" for model in models):
-        needed["appendonly"] = "yes"
-        # The other two policies are equal for the promise: neither survives a power loss.
-        if all(model.get("appendfsync") == "always" for model in models):
-            needed["appendfsync"] = "always"
+    for name, value in DURABLE_STORAGE.items():
+        if any(model.get(name) != value for model in models):
+            break  # Without an AOF, its policy does not matter.
+        needed[name] = value
     return needed
 
 

@@ -78,7 +78,8 @@ def check_setting_names(names: Iterable[str], function: Callable[..., object]) -
     """
     for name in names:
         # Imported only if there are settings, because it delays the start.
-        from hashslot.local.launching.suggestions import find_nearest_option, is_node_option
+        from hashslot.local.launching.suggestions import find_nearest_option
+        from hashslot.node.settings.config_file import is_node_option
 
         dashed = name.replace("_", "-").lower()
         if is_node_option(dashed):

@@ -428,12 +428,12 @@ def test_flag_with_another_value_is_refused(name: str) -> None:
         entrypoint.prepare_command(["redis-server"], Variables({name: "enabled"}))
 
 
-def test_member_accepts_the_passwords_of_a_rotation_and_composes_spelling_of_sync(tmp_path, dns):
+def test_member_accepts_the_passwords_of_a_rotation(tmp_path, dns):
     environ = {"HASHSLOT_MEMBERS": "node-0:7000", "HASHSLOT_REPLICAS": "0", "HASHSLOT_HOSTNAME": "node-0"}
     environ |= {"HASHSLOT_DIR": str(tmp_path), "HASHSLOT_SYNC": "on", "HASHSLOT_NEW_PASSWORD": "b c"}
     with pytest.raises(ContainerConfigError, match="need HASHSLOT_PASSWORD"):
         entrypoint.prepare_member([], Variables(environ))
-    command = entrypoint.prepare_member(["--sync-eligible", "on"], Variables(environ | {"HASHSLOT_PASSWORD": "a"}))
+    command = entrypoint.prepare_member([], Variables(environ | {"HASHSLOT_PASSWORD": "a"}))
     config = read_config(command[2:])
     assert (config.masterauth, config.sync_eligible) == ("a", True)
     assert config.user_lines[0][2:4] == tuple(f"#{sha256(password).hexdigest()}" for password in (b"a", b"b c"))
@@ -508,8 +508,9 @@ def prepare_mode(directory, *command, **variables):
     [
         ("", {}, "yes yes always"),
         ("", {"HASHSLOT_SYNC": ""}, "yes yes always"),
-        ("--appendonly yes", {"HASHSLOT_SYNC": "no"}, "no yes everysec"),
-        ("--setting sync-eligible=no", {"HASHSLOT_SYNC": "yes"}, "no no always"),
+        ("", {"HASHSLOT_SYNC": "no"}, "no yes everysec"),
+        ("--appendonly no", {}, "no no everysec"),
+        ("--setting sync-eligible=no", {"HASHSLOT_SYNC": "yes"}, "no yes always"),
         ("--appendonly yes --appendfsync everysec", {}, "no yes everysec"),
         ("--appendonly yes", {"HASHSLOT_REDIS_VERSION": "7.2"}, "no yes everysec"),
         ("--appendonly yes", {"HASHSLOT_TARGET": "memorydb"}, "no yes everysec"),

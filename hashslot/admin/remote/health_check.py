@@ -4,12 +4,19 @@ from collections.abc import Iterator
 
 from hashslot.admin.remote.connection import AdminError
 from hashslot.admin.remote.remote_cluster import RemoteCluster, reply_to_dict
+from hashslot.client.replies import reply_to_text
 from hashslot.gossip.ids import NodeId
 from hashslot.health.checks import Problem
 from hashslot.health.discarded import DiscardedListing
 from hashslot.health.restore_marker import MARKER_KEY, UNFINISHED_RESTORE, find_marker_owner
-from hashslot.health.setting_differences import SAFETY_SETTINGS, find_setting_differences, find_weak_storage
+from hashslot.health.setting_differences import (
+    SAFETY_SETTINGS,
+    find_setting_differences,
+    find_user_differences,
+    find_weak_storage,
+)
 from hashslot.health.verdict import ClusterVerdict, judge_cluster
+from hashslot.node.access.launcher_login import CONTROL_USER
 
 
 def check_cluster(cluster: RemoteCluster, discarded: DiscardedListing, *, strays: bool = False) -> ClusterVerdict:
@@ -26,6 +33,7 @@ def check_cluster(cluster: RemoteCluster, discarded: DiscardedListing, *, strays
         *find_unfinished_restore(cluster),
         *find_setting_differences(observed, settings),
         *find_weak_storage(observed, settings),
+        *find_user_differences(observed, _fetch_users(cluster)),
     ]
     return judge_cluster(observed, problems, discarded)
 
@@ -51,3 +59,14 @@ def _fetch_settings(cluster: RemoteCluster) -> dict[NodeId, dict[str, str]]:
             if not isinstance(reply, AdminError):
                 settings[node] |= reply_to_dict(reply)
     return settings
+
+
+def _fetch_users(cluster: RemoteCluster) -> dict[NodeId, dict[str, list[str]]]:
+    """Return the rules of ACL LIST by node ID and user name. A node that refuses the request is omitted."""
+    asked = [member.id for member in cluster.observed.reachable_nodes if not member.may_hold_replies]
+    users = {}
+    for node, (reply,) in cluster.execute_on_each(asked, [("ACL", "LIST")]).items():
+        if not isinstance(reply, AdminError):
+            lines = [reply_to_text(line).split(" ") for line in reply]
+            users[node] = {name: rules for _, name, *rules in lines if name != CONTROL_USER}
+    return users

@@ -20,12 +20,12 @@ from hashslot.cluster.startup.rebuilding import rank_state, rebuild_state
 from hashslot.cluster.startup.saved_state import SavedNode, SavedState
 from hashslot.gossip.ids import Address, NodeId
 from hashslot.gossip.messages import NodeFlag
-from hashslot.local.launching.protection import Protection
-from hashslot.local.launching.up_line import UpLine
 from hashslot.local.records.run_directory import is_locked
+from hashslot.local.spec.merging import ClusterSpec
+from hashslot.local.spec.options import NO_OPTIONS, NodeOptions
+from hashslot.local.spec.protection import Protection
 from hashslot.node.base.files import Durability, fsync_directory, write_atomically
 from hashslot.node.settings.config import Config
-from hashslot.node.settings.config_file import INPUT_PATH
 
 MANIFEST_FILE = "cluster.json"
 NODES_CONF = "nodes.conf"
@@ -49,14 +49,14 @@ class ClusterManifest(Struct, frozen=True):
     replicas: int
     port: int
     bind: str
-    options: tuple[str, ...] = ()
+    options: NodeOptions = NO_OPTIONS
     members: tuple[dict[str, Any], ...] = ()
     tls: bool = False
     zones: int = 0
     node_zones: dict[int, str] = {}
     is_temporary: bool = False
-    last_line: UpLine | None = None
-    inherited_options: tuple[str, ...] = ()
+    last_line: ClusterSpec | None = None
+    inherited_options: NodeOptions = NO_OPTIONS
     protection: Protection | None = None
 
 
@@ -107,15 +107,20 @@ def read_manifest(directory: Path) -> ClusterManifest | None:
             }
             for member in data["members"]
         )
-        options = tuple(map(str, data.get("options", ())))  # Absent in files written before 0.1.0.
+        options = [*map(str, data.get("options", ()))]  # Absent in files written before 0.1.0.
         tls = bool(data.get("tls"))
         inherited = () if "last_line" in data else options
         fields = {"inherited_options": inherited, **data, "options": options, "members": members, "tls": tls}
-        return convert(fields, ClusterManifest, strict=False, str_keys=True)
+        return convert(fields, ClusterManifest, strict=False, str_keys=True, dec_hook=_decode_options)
     except KeyError as error:
         raise CorruptManifestError(f"{error} is missing") from error
     except (ValueError, TypeError, OverflowError, ValidationError) as error:
         raise CorruptManifestError(str(error)) from error
+
+
+def _decode_options(_type: type, arguments: object) -> NodeOptions:
+    """Return the options that cluster.json has as a list of `arguments`. Raises: ValidationError for anything else."""
+    return NodeOptions.parse(convert(arguments, list[str]))
 
 
 def write_manifest(directory: Path, manifest: ClusterManifest) -> None:
@@ -130,16 +135,17 @@ def write_manifest(directory: Path, manifest: ClusterManifest) -> None:
         "replicas": manifest.replicas,
         "port": manifest.port,
         "bind": manifest.bind,
-        "options": manifest.options,
+        "options": manifest.options.arguments,
         "members": manifest.members,
         "tls": manifest.tls,
         **({"zones": manifest.zones, "node_zones": manifest.node_zones} if manifest.zones else {}),
         **({"is_temporary": True} if manifest.is_temporary else {}),
-        **({} if manifest.last_line is None else {"last_line": to_builtins(manifest.last_line)}),
         **({} if manifest.protection is None else {"protection": to_builtins(manifest.protection, order="deterministic")}),
     }
+    if manifest.last_line is not None:
+        data["last_line"] = {"options": manifest.last_line.options.arguments, **manifest.last_line.sizes}
     if manifest.inherited_options or manifest.last_line is None:
-        data["inherited_options"] = manifest.inherited_options
+        data["inherited_options"] = manifest.inherited_options.arguments
     durability = Durability.NONE if manifest.is_temporary else Durability.NEW
     write_atomically(directory / MANIFEST_FILE, json.dumps(data, indent=2).encode() + b"\n", 0o600, durability=durability)
 
@@ -256,30 +262,3 @@ def _make_member(node: SavedNode, directory: Path | None) -> StoredMember:
     """
     slot_count = sum(last - first + 1 for first, last in bitmap_to_ranges(node.slots))
     return StoredMember(node.id, node.address, directory, slot_count)
-
-
-def make_input_paths_absolute(options: list[str]) -> list[str]:
-    """Return `options` with absolute paths for the files that all nodes read, because each runs in its own directory."""
-    names = ["", *(argument.lower() for argument in options)]
-    return [argument and _make_absolute(name, argument) for name, argument in zip(names, options, strict=False)]
-
-
-def _make_absolute(option: str, value: str) -> str:
-    """Return the `value` that follows `option` as an absolute path if it names an input file, and otherwise unchanged."""
-    if option == "--target":
-        from hashslot.node.settings.target_file import locate_target
-
-        return locate_target(value)
-    return str(Path(value).absolute()) if option.startswith("--") and INPUT_PATH.fullmatch(option[2:]) else value
-
-
-def remove_options(options: Sequence[str], names: set[str]) -> list[str]:
-    """Return the command-line `options` without the options in `names` and their values."""
-    remaining: list[str] = []
-    is_dropping = False
-    for argument in options:
-        if argument.startswith("--"):
-            is_dropping = argument[2:].partition(" ")[0].lower() in names
-        if not is_dropping:
-            remaining.append(argument)
-    return remaining

@@ -65,7 +65,8 @@ class CommandWithSettings(click.Command):
             return super().parse_args(ctx, list(args))
         except click.NoSuchOption as error:
             flag = error.option_name
-        from hashslot.local.launching.suggestions import find_nearest_option, is_node_option
+        from hashslot.local.launching.suggestions import find_nearest_option
+        from hashslot.node.settings.config_file import is_node_option
 
         name = flag.lstrip("-").lower()
         if name in ("port", "bind", "dir"):

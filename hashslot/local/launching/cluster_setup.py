@@ -9,8 +9,6 @@ import shutil
 import ssl
 import tempfile
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
-from functools import partial
 from pathlib import Path
 from typing import IO
 
@@ -21,25 +19,24 @@ from hashslot.cluster.topology import PlannedNode, TopologyError, build_saved_st
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, ClientAddress, NodeId
 from hashslot.local import ports
 from hashslot.local.errors import LaunchError, PortUnavailable
-from hashslot.local.launching import changed_logins, cluster_dir, relocation, replication_mode, tls_setup
+from hashslot.local.launching import cluster_dir, relocation, tls_setup
 from hashslot.local.launching.children import LOG_FILE, SECRET_FILE, ChildNode
 from hashslot.local.launching.cluster_dir import ClusterManifest, StoredMember, StoredMembership
 from hashslot.local.launching.launch_options import LaunchOptions
 from hashslot.local.launching.lower_limit import require_no_eviction
 from hashslot.local.launching.node_options import (
-    SYNC_SETTINGS,
-    choose_admin_login,
     choose_replication_login,
     format_arguments,
-    group_options,
-    list_option_names,
-    needs_launcher_login,
-    override_includes,
     resolve_node_count,
     resolve_replica_count,
-    share_includes,
 )
-from hashslot.local.launching.protection import (
+from hashslot.local.launching.target_options import fit_to_target
+from hashslot.local.probe import StatusProbe
+from hashslot.local.records.run_directory import CLUSTER_LOCK_FILE, write_own_record
+from hashslot.local.spec import changed_logins, kept_cluster
+from hashslot.local.spec.merging import ClusterSpec, complete_last_line, describe_merge, has_user_file, merge_spec
+from hashslot.local.spec.options import NodeOptions
+from hashslot.local.spec.protection import (
     UP_REMEDIES,
     Protection,
     decide_protection,
@@ -47,11 +44,8 @@ from hashslot.local.launching.protection import (
     make_private,
     read_protection,
 )
-from hashslot.local.launching.shared_files import refuse_streams
-from hashslot.local.launching.target_options import fit_to_target
-from hashslot.local.launching.up_line import UpLine, complete_last_line, describe_merge, has_user_file, merge_line
-from hashslot.local.probe import StatusProbe
-from hashslot.local.records.run_directory import CLUSTER_LOCK_FILE, write_own_record
+from hashslot.local.spec.shared_files import locate_files, refuse_streams
+from hashslot.local.spec.tool_login import find_tool_login
 from hashslot.node.access.launcher_login import CONTROL_USER
 from hashslot.node.access.user import hash_password
 from hashslot.node.base.files import Durability, LockHeldError, acquire_lock, fsync_directory, write_atomically
@@ -66,7 +60,7 @@ from hashslot.node.settings.target import Target
 from hashslot.node.text.terminal import format_command
 
 _PER_NODE_OPTIONS = {"cluster-enabled", "cluster-config-file", "cluster-port", "daemonize", "pidfile", "unixsocket"}
-_PER_NODE_OPTIONS |= {"replicaof", "slaveof", "tls-port"}
+_PER_NODE_OPTIONS |= {"replicaof", "tls-port"}
 """Node options that the launcher sets itself, or that cannot be shared by several nodes."""
 _SINGLE_NODE_OPTIONS = {"unixsocket"}
 """Those of them that are allowed if there is only one node."""
@@ -86,7 +80,7 @@ class ClusterSetup:
 
         Creates a temporary directory for the cluster unless `requested.directory` is set.
         """
-        self.requested = replace(requested, options=cluster_dir.make_input_paths_absolute(requested.options))
+        self.requested = requested
         self._temporary = requested.directory is None
         self.directory = requested.directory or Path(tempfile.mkdtemp(prefix="hashslot-"))
         self.is_new = False
@@ -105,7 +99,9 @@ class ClusterSetup:
         self.planned: list[PlannedNode] = []
         """The initial topology. Empty for a cluster that was loaded from its directory."""
         self.free_ports: ports.PortReservation | None = None
-        self.last_line = UpLine(tuple(self.requested.options), requested.nodes, requested.shards, requested.replicas)
+        self._options = locate_files(NodeOptions.parse(requested.options))
+        """The requested node options, merged with the stored ones once those have been read."""
+        self.last_line = ClusterSpec(self._options, requested.nodes, requested.shards, requested.replicas)
         """The requested line, with the earlier options that it leaves out."""
 
     @property
@@ -121,12 +117,12 @@ class ClusterSetup:
     @property
     def required_storage(self) -> Mapping[str, str]:
         """The settings that the nodes get whatever the options say, because they keep their data in synchronous mode."""
-        return replication_mode.SYNC_STORAGE if self.is_persistent and replication_mode.is_synchronous(self.settings) else {}
+        return kept_cluster.list_required_storage(self.settings) if self.is_persistent else {}
 
     @property
     def credentials(self) -> tuple[str, str]:
         """The user and password for probing and administering nodes. "" means the default user, or no password."""
-        return (CONTROL_USER, self.secret) if self.secret else choose_admin_login(self.settings)
+        return (CONTROL_USER, self.secret) if self.secret else ("", self.settings.requirepass)
 
     @property
     def login(self) -> list[str]:
@@ -146,7 +142,7 @@ class ClusterSetup:
         """
         if self.requested.zones is not None and self.requested.zones < 1:
             raise LaunchError("The number of zones must be at least 1.")
-        refuse_streams(self.requested.options)
+        refuse_streams(self._options)
         stored = self._open_directory()
         self.is_new = stored is None
         notices: list[str] = []
@@ -190,20 +186,21 @@ class ClusterSetup:
             protection = stored.protection or read_protection(config)
         except LaunchError:  # The requested options may correct the stored ones.
             return stored, []
-        values = changed_logins.collect_changes(node_dirs, stored.options, config)
+        values = changed_logins.list_new_values(changed_logins.collect_changes(node_dirs, stored.options, config))
         if not values or any(map(cluster_dir.is_in_use, node_dirs)):
             return replace(stored, protection=protection), []
         options = changed_logins.apply_changes(stored.options, config, values)
         changed = self._parse_node_options(options)
         protection = decide_protection(protection, changed, UP_REMEDIES, may_remove=False, may_reuse=True)
-        cluster_dir.write_manifest(self.directory, replace(stored, options=tuple(options), protection=protection))
+        updated = replace(stored, options=options, protection=protection)
+        cluster_dir.write_manifest(self.directory, updated)
         if not has_user_file(config, stored.options):
             changed_logins.delete_changes(node_dirs)
         notice = (
             f"Note: commands have changed these logins, and the changes stay: {', '.join(sorted(values))}. "
             "To replace a login, give another --requirepass or --user."
         )
-        return replace(stored, options=tuple(options), protection=protection), [notice]
+        return updated, [notice]
 
     def _protect(self, stored: ClusterManifest | None) -> list[str]:
         """Apply the rules of `protection.py` to this start of the `stored` cluster, or of a new one. Return notices.
@@ -211,10 +208,7 @@ class ClusterSetup:
         Raises: LaunchError if the start would break one.
         """
         before = (stored and stored.protection) or Protection()
-        old, new = (
-            group_options(options).get("requirepass")
-            for options in (stored.options if stored else (), self.manifest.options)
-        )
+        old, new = stored and stored.options.get("requirepass"), self.manifest.options.get("requirepass")
         if self.is_persistent and new is not None and new != old:  # The user has meant to give a password.
             before = replace(before, requires_login=True)
         bind = self.requested.bind or self.manifest.bind
@@ -227,6 +221,11 @@ class ClusterSetup:
             may_reuse=self.requested.reuse_password,
             exposure="" if has_run_so else explain_exposure(self.settings, bind),
         )
+        if (variable := self.requested.password_variable) and not (protection.requires_login or self.requested.no_password):
+            raise LaunchError(
+                f"{variable} is set, but it gives the nodes no password, so anyone could connect. Give one with "
+                f'--requirepass "${variable}". To run without one, unset the variable or use --no-password.'
+            )
         self.manifest = replace(self.manifest, protection=protection)
         password = to_bytes(self.settings.requirepass)
         if password and hash_password(password).decode() not in protection.passwords:
@@ -240,18 +239,16 @@ class ClusterSetup:
         """Replace the requested options and size with those that follow from the `stored` ones. Return notices."""
         shards = stored.nodes // (1 + stored.replicas)
         remembered = complete_last_line(self.last_line, stored.last_line, stored.inherited_options)
-        merge = merge_line(self.last_line, remembered, UpLine(stored.options, stored.nodes, shards, stored.replicas))
-        wanted = merge.wanted
-        self.requested = replace(
-            self.requested, options=list(wanted.options), nodes=wanted.nodes, shards=wanted.shards, replicas=wanted.replicas
-        )
-        self.last_line = merge.remembered
-        return describe_merge(merge, was_remembered=stored.last_line is not None and not stored.inherited_options)
+        merged = merge_spec(ClusterSpec(stored.options, stored.nodes, shards, stored.replicas), remembered, self.last_line)
+        wanted = merged.wanted
+        self.requested = replace(self.requested, nodes=wanted.nodes, shards=wanted.shards, replicas=wanted.replicas)
+        self._options, self.last_line = wanted.options, merged.remembered
+        return describe_merge(merged, was_remembered=stored.last_line is not None and not stored.inherited_options)
 
     def _remember_line(self) -> None:
         """Put the requested line into the manifest. A larger size stays new until its nodes have joined (`growth.py`)."""
         line = self.last_line
-        if not self.is_new and self.manifest.last_line is None and line == UpLine():
+        if not self.is_new and self.manifest.last_line is None and line == ClusterSpec():
             return  # A start with only --dir shows nothing about the line that an earlier version was given.
         if any(child.is_joining for child in self.children):
             line = replace(line, nodes=None, shards=None)
@@ -267,7 +264,7 @@ class ClusterSetup:
         port = stored.port if self.requested.port is None else self.requested.port
         bind = self.requested.bind or stored.bind
         is_requested = (port, bind) != (stored.port, stored.bind)
-        old_ip, new_ip = (group_options(each.options).get("cluster-announce-ip") for each in (stored, self.manifest))
+        old_ip, new_ip = (each.options.get("cluster-announce-ip") for each in (stored, self.manifest))
         if not is_requested and (old_ip == new_ip or cluster_dir.has_external_members(self.directory, stored)):
             return []
         self.manifest = replace(self.manifest, port=port, bind=bind)
@@ -289,7 +286,7 @@ class ClusterSetup:
         """Check the files of the nodes that are about to start, as `damaged_files.check_files` does. Return notices."""
         from hashslot.local.launching.damaged_files import check_files
 
-        settings = self._parse_node_options(self.manifest.options, {"appendonly": "yes"})
+        settings = self._parse_node_options(NodeOptions.from_settings(kept_cluster.KEPT_DEFAULTS) + self.manifest.options)
         has_aofs = self.is_persistent and (settings.appendonly or self.required_storage)
         if not has_aofs:
             return []
@@ -303,18 +300,19 @@ class ClusterSetup:
 
     def _prepare_shared_state(self) -> None:
         """Create the launcher's secret and the directory of the test clock, unless running nodes already use them."""
-        if any(child.is_left_running for child in self.children):
-            self._read_secret()
-        elif self.settings.enable_rehearse_command:
+        is_running = any(child.is_left_running for child in self.children)
+        if self.settings.enable_rehearse_command and not is_running:
             shutil.rmtree(self.directory / REHEARSE_DIR, ignore_errors=True)  # The clock of an earlier run must not apply.
             (self.directory / REHEARSE_DIR).mkdir()
             if self._temporary:
                 RehearseDirectory(self.directory / REHEARSE_DIR).mark_temporary()
-        if needs_launcher_login(self.settings) and not self.secret:
-            self.secret = os.urandom(20).hex()
-            write_atomically(self.directory / SECRET_FILE, self.secret.encode(), 0o600, durability=Durability.NONE)
-        elif not self.secret:
-            (self.directory / SECRET_FILE).unlink(missing_ok=True)  # The nodes would accept that of an earlier run.
+        if not is_running or not (self.directory / SECRET_FILE).exists():
+            self.renew_secret()
+        self._read_secret()
+
+    def renew_secret(self) -> None:
+        """Replace the launcher's secret, which the nodes read at each login."""
+        write_atomically(self.directory / SECRET_FILE, os.urandom(20).hex().encode(), 0o600, durability=Durability.NONE)
 
     def _describe_settings(self) -> list[str]:
         """Return notices about the announced address, the target, and settings that are skipped or have no effect."""
@@ -340,8 +338,7 @@ class ClusterSetup:
         if warning := describe_ineffective_settings(self.settings):
             notices.append(warning)
         if self.required_storage:
-            parse = partial(self._parse_node_options, self.manifest.options)
-            notices += replication_mode.describe_overruled_storage(parse, "--async")
+            notices += kept_cluster.describe_overruled_storage(self.manifest.options, self._parse_node_options, "--async")
         return notices
 
     def _adopt_options(self, requested: LaunchOptions, stored: ClusterManifest | None) -> list[str]:
@@ -359,16 +356,16 @@ class ClusterSetup:
             port = 7000 if requested.port is None else requested.port
             bind = requested.bind or "127.0.0.1"
             self.manifest = ClusterManifest(
-                nodes, replicas, port, bind, tuple(requested.options), tls=bool(requested.tls), zones=requested.zones or 0
+                nodes, replicas, port, bind, self._options, tls=bool(requested.tls), zones=requested.zones or 0
             )
         else:
             self.manifest = self._merge_manifest(stored)
         if becomes_synchronous := self.should_become_synchronous(self.manifest.options):
-            self.manifest = replace(self.manifest, options=(*format_arguments(SYNC_SETTINGS), *self.manifest.options))
+            self.manifest = replace(self.manifest, options=kept_cluster.DEFAULT_MODE + self.manifest.options)
         self.settings = self._parse_node_options(self.manifest.options)
-        return [replication_mode.describe_new_mode("--async")] if becomes_synchronous and stored is not None else []
+        return [kept_cluster.describe_new_mode("--async")] if becomes_synchronous and stored is not None else []
 
-    def should_become_synchronous(self, options: Sequence[str]) -> bool:
+    def should_become_synchronous(self, options: NodeOptions) -> bool:
         """Return whether this cluster gets the default mode with the node `options`.
 
         It does not while it has members that the user starts, because those would stay asynchronous.
@@ -377,7 +374,7 @@ class ClusterSetup:
         """
         return (
             self.is_persistent
-            and replication_mode.should_become_synchronous(options, partial(self._parse_node_options, options))
+            and kept_cluster.gets_default_mode(options, self._parse_node_options)
             and not cluster_dir.has_external_members(self.directory, self.manifest)
         )
 
@@ -411,7 +408,7 @@ class ClusterSetup:
             merged = self._merge_manifest(stored)
         except LaunchError, cluster_dir.CorruptManifestError:
             raise conflict from None
-        if merged.tls != stored.tls or group_options(merged.options) != group_options(stored.options):
+        if merged.tls != stored.tls or merged.options != stored.options:
             raise conflict
         if self.requested.port not in (None, stored.port) or self.requested.bind not in (None, stored.bind):
             raise conflict
@@ -424,13 +421,13 @@ class ClusterSetup:
         self._add_members(members or cluster_dir.list_all_as_lost(self.directory, stored))
         return notices
 
-    def set_node_options(self, options: Sequence[str]) -> None:
+    def set_node_options(self, options: NodeOptions) -> None:
         """Make `options` those with which nodes start from now on. `save_manifest` stores them.
 
         Raises: LaunchError, without changing anything, if an option is invalid or cannot be shared by all nodes.
         """
         self.settings = self._parse_node_options(options)
-        self.manifest = replace(self.manifest, options=tuple(options))
+        self.manifest = replace(self.manifest, options=options)
 
     def explain_conflict(self) -> str:
         """Return the error message that another launcher is using the cluster's directory, with a remedy."""
@@ -443,9 +440,17 @@ class ClusterSetup:
 
     def _read_secret(self) -> None:
         """Read the launcher's password for the running nodes from the cluster directory, if they require that login."""
-        if needs_launcher_login(self.settings):
-            with suppress(FileNotFoundError):
-                self.secret = (self.directory / SECRET_FILE).read_text(encoding="utf-8")
+        user, password = find_tool_login(self.directory, self.settings, is_launcher=True)
+        self.secret = password if user else ""
+
+    def share_changed_logins(self, child: ChildNode) -> None:
+        """Give the stopped `child` what commands have changed about the logins of the others, before it starts.
+
+        Raises: LaunchError if they would reject it; OSError.
+        """
+        node_dirs = [other.directory for other in self.children]
+        if changed_logins.has_changes(node_dirs):
+            changed_logins.hand_over_changes(node_dirs, child.directory, read_config(self.build_node_arguments(child)))
 
     def save_manifest(self) -> None:
         """Write cluster.json. It lists every node that has had its files here, so that their loss is noticed."""
@@ -490,7 +495,7 @@ class ClusterSetup:
                 f"Start it with {stored_flags}, or choose another --dir. Once it runs, `hashslot scale` changes its size."
             )
         tls = stored.tls if requested.tls is None else requested.tls
-        return replace(stored, options=tuple(requested.options), tls=tls)
+        return replace(stored, options=self._options, tls=tls)
 
     def _parse_stored_options(self, stored: ClusterManifest) -> Config:
         """Return the settings of the `stored` cluster, or the defaults if its options are no longer valid."""
@@ -499,30 +504,24 @@ class ClusterSetup:
         except LaunchError:
             return Config()
 
-    def _parse_node_options(self, options: Sequence[str], defaults: Mapping[str, str] = {}) -> Config:
-        """Parse the node `options` on top of `defaults` as a node would, so that errors are reported before anything starts.
+    def _parse_node_options(self, options: NodeOptions) -> Config:
+        """Load the node `options` as a node would, so that errors are reported before anything starts.
 
         Raises: LaunchError if an option is invalid or cannot be shared by all nodes.
         """
-        names = list_option_names(options)
         allowed = _SINGLE_NODE_OPTIONS if max(self.manifest.nodes, self.requested.nodes or 0) == 1 else set()
-        if rejected := sorted(names & _PER_NODE_OPTIONS - allowed):
+        if rejected := sorted(options.names & _PER_NODE_OPTIONS - allowed):
             if rejected[0] == "daemonize":
                 raise LaunchError("--daemonize is not supported by `hashslot up`. Use --detach to run in the background.")
             reason = "the nodes cannot share this setting"
             raise LaunchError(f"--{rejected[0]} is not supported by `hashslot up`: {reason}. Remove the option.")
         try:
             mode = {"cluster-enabled": "yes"} if self.is_clustered else {}
-            return read_config(
-                [
-                    *format_arguments({**mode, **defaults}),
-                    *override_includes(share_includes(options), self._get_tls_options()),
-                ]
-            )
+            return read_config(format_arguments(mode) + options.share_includes().complete(self._get_tls_options()).arguments)
         except ConfigFileError as error:
             *context, reason = str(error).strip().splitlines()
-            quoted = mask_passwords([line.removeprefix(">>> ") for line in context[-1:] if "include" in names])
-            raise LaunchError(f"{reason} (in {' of '.join([*quoted, ' '.join(mask_passwords(options))])})") from error
+            quoted = mask_passwords([line.removeprefix(">>> ") for line in context[-1:] if "include" in options])
+            raise LaunchError(f"{reason} (in {' of '.join([*quoted, repr(options)])})") from error
 
     def _get_tls_options(self) -> dict[str, str]:
         """Return the TLS settings that all nodes share, or an empty dict without `--tls`."""
@@ -717,7 +716,11 @@ class ClusterSetup:
             raise PortUnavailable(explain_conflict(address.ip, address.port) or problem)
 
     def build_node_arguments(self, child: ChildNode) -> list[str]:
-        """Return the `hashslot node` arguments for `child`. `node_options.py` explains their order."""
+        """Return the `hashslot node` arguments for `child`.
+
+        A later option overrides an earlier one. The launcher's defaults therefore come first, then the user's options, and
+        then what the launcher needs even if an included file says otherwise. The storage of synchronous mode comes last.
+        """
         port, given = str(child.address.port), self.manifest.options
         options = {
             # With `tls-cluster`, also with the user's own certificates, the node's address is its TLS port.
@@ -739,9 +742,10 @@ class ClusterSetup:
         options["launcher-secret-file"] = str(self.directory / SECRET_FILE)  # `restart` may create it while the node runs.
         if self._temporary:
             options["save"] = ""  # The directory is deleted on exit, so saving is pointless.
+            if self.is_clustered and not self.settings.enable_rehearse_command:
+                options["keep-changes"] = "yes"  # A node that starts again must not revive a login.
         else:
-            options["appendonly"] = "yes"  # All nodes may be killed at once, so replicas alone cannot preserve writes.
-            options["keep-changes"] = "yes"
+            options |= kept_cluster.KEPT_DEFAULTS
         if child in self.children[: self.requested.sentinels]:
             shared = {name: self.settings.format_value(name) for name in _SENTINEL_SETTINGS}
             return format_arguments(options | shared | {"rehearse-sentinel": "yes"} | self.requested.sentinel_settings)
@@ -750,5 +754,5 @@ class ClusterSetup:
             needed["tls-replication"] = "no"  # The nodes have no TLS port.
         if zone := self.get_zone(child):
             needed["availability-zone"] = zone
-        arguments = format_arguments(options) + override_includes(share_includes(given), needed)
+        arguments = format_arguments(options) + given.share_includes().complete(needed).arguments
         return arguments + format_arguments(self.required_storage)

@@ -36,3 +36,5 @@ class LaunchOptions(Struct, omit_defaults=True):
     """Allow `options` to remove the stored password."""
     reuse_password: bool = False
     """Allow `options` to have a password that has been revoked."""
+    password_variable: str = ""
+    """The name of a variable that has a password, so that the user may believe that it protects the cluster."""

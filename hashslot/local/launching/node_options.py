@@ -1,12 +1,9 @@
-"""Combines the user's node options with the launcher's own. No I/O.
+"""The settings and sizes that the launchers choose, and how settings become arguments. No I/O.
 
-A later option overrides an earlier one. The launcher's defaults therefore come first, then the user's options, and last what
-the launcher needs even if an included file says otherwise. An option that the user names directly wins, except
-over the storage of synchronous mode (`replication_mode.py`).
+This module is light, because the pytest plugin and `hashslot --help` import it. `hashslot/local/spec/` parses options.
 """
 
-import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -27,26 +24,6 @@ migration, and a restart does not wait for further replicas.
 
 REPEATABLE_DIRECTIVES = frozenset(("include", "loadmodule", "rename-command", "user"))
 """Directives that may be given several times. Their values are stored one per line."""
-_INCLUDE_OPTION = re.compile(r"\A--include(?=\s|\Z)", re.IGNORECASE)
-
-
-def list_option_names(arguments: Sequence[str]) -> set[str]:
-    """Return the names of the settings in the command-line `arguments`, in lower case."""
-    return {argument[2:].partition(" ")[0].lower() for argument in arguments if argument.startswith("--")}
-
-
-def group_options(arguments: Sequence[str]) -> dict[str, list[str]]:
-    """Return the values in the command-line `arguments` by the name of their setting, in lower case."""
-    values: dict[str, list[str]] = {}
-    current: list[str] = []
-    for argument in arguments:
-        if argument.startswith("--"):
-            name, *inline = argument[2:].split(" ", 1)
-            current = values.setdefault(name.lower(), [])
-            current += inline
-        else:
-            current.append(argument)
-    return values
 
 
 def format_arguments(settings: Mapping[str, str]) -> list[str]:
@@ -67,20 +44,6 @@ def collect_settings(pairs: Iterable[tuple[str, str]]) -> dict[str, str]:
     return settings
 
 
-def override_includes(arguments: Sequence[str], options: Mapping[str, str]) -> list[str]:
-    """Return the user's `arguments` with each setting in `options` appended, unless the user has given it directly.
-
-    Because they come last, these settings override those of any included file.
-    """
-    named = list_option_names(arguments)
-    return [*arguments, *format_arguments({name: value for name, value in options.items() if name not in named})]
-
-
-def share_includes(arguments: Sequence[str]) -> list[str]:
-    """Return `arguments` with --include replaced by --include-shared, which cannot change a node's addresses or paths."""
-    return [_INCLUDE_OPTION.sub("--include-shared", argument) for argument in arguments]
-
-
 def may_restrict_default_user(config: Config) -> bool:
     """Return whether `config` may keep the default user from running some commands, even with `requirepass`."""
     return bool(config.aclfile) or any(name == "default" for name, *_ in config.user_lines)
@@ -93,21 +56,16 @@ def needs_launcher_login(config: Config) -> bool:
     )
 
 
-def choose_admin_login(config: Config) -> tuple[str, str]:
-    """Return the user and password for querying nodes with `config`. "" means the default user, or no password."""
-    return (config.masteruser, config.masterauth) if config.masteruser else ("", config.requirepass)
-
-
-def choose_replication_login(config: Config, arguments: Sequence[str], secret: str) -> dict[str, str]:
+def choose_replication_login(config: Config, named: Container[str], secret: str) -> dict[str, str]:
     """Return the `masteruser` and `masterauth` settings that the nodes need, or {} if none is needed or the user set them.
 
-    `config` is parsed from the user's `arguments`. If the default user may be restricted, the nodes use the launcher's
-    `secret`. A `masterauth` without `masteruser` that comes only from an included file is overridden, because the arguments
+    `config` results from the options `named`. If the default user may be restricted, the nodes use the launcher's
+    `secret`. A `masterauth` without `masteruser` that comes only from an included file is overridden, because the options
     may have changed the default user's password.
     """
     from hashslot.node.access.launcher_login import CONTROL_USER  # Imported late, because it delays `hashslot --help`.
 
-    if config.masteruser or (config.masterauth and list_option_names(arguments) & {"masterauth", "primaryauth"}):
+    if config.masteruser or (config.masterauth and "masterauth" in named):
         return {}
     if may_restrict_default_user(config):
         return {"masteruser": CONTROL_USER, "masterauth": secret}

@@ -103,6 +103,8 @@ class RunningLauncher:
 
     def start_node(self, child: ChildNode) -> None:
         """Have the launcher start `child` unless it runs, and set its `pid`. Raises: LaunchError if it does not."""
+        if not child.pid:
+            self._setup.share_changed_logins(child)
         pids = self.send_order("start", child) if self._follows_orders else self._send_request(child.name)
         if child.name not in pids:
             raise LaunchError(f"{child.name} has joined after the cluster was started. Restart the cluster to include it.")

@@ -22,7 +22,7 @@ from hashslot.local.launching.cluster_setup import ClusterSetup
 from hashslot.local.launching.readiness import ReadinessCheck, require_admission
 from hashslot.local.probe import StatusProbe
 from hashslot.node.base.files import write_atomically
-from hashslot.node.runtime import kept_logins, kept_settings
+from hashslot.node.runtime import kept_settings
 
 READY_TIMEOUT_S = 30.0
 _EXTRA_NODE_TIMEOUTS = 3
@@ -170,11 +170,11 @@ class ClusterStartup:
     def _start_empty(self, child: ChildNode, state: SavedState, role: str) -> None:
         """Start the node `child`, whose directory was lost, without data and with `state` as its nodes.conf.
 
-        `role` describes the node's role in the message to the user. A replica gets the changes that its primary has kept.
+        `role` describes the node's role in the message to the user. A replica gets the settings that its primary has kept.
         """
         primary_id = next(node.primary for node in state.nodes if node.id == child.id)
         primary_dirs = [other.directory for other in self._setup.children if other.id == primary_id]
-        kept = [path / name for path in primary_dirs for name in (kept_settings.FILE_NAME, kept_logins.FILE_NAME)]
+        kept = [path / kept_settings.FILE_NAME for path in primary_dirs]
         try:
             cluster_dir.write_nodes_conf(child.directory, state, NodeId(child.id))
             for path in filter(Path.exists, kept):

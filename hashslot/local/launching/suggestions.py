@@ -4,9 +4,8 @@ from collections.abc import Iterable, Sequence
 
 from hashslot.node.base.hidden_passwords import mask_passwords
 from hashslot.node.settings.config import BY_NAME
-from hashslot.node.settings.config_file import OBSOLETE_SETTINGS
+from hashslot.node.settings.config_file import is_node_option, split_options
 
-_DIRECTIVES = frozenset(("include", "include-shared", "rename-command", "user", "loadmodule", *OBSOLETE_SETTINGS))
 _OPTION_ALIASES = {
     "n": "nodes", "r": "replicas", "p": "port", "d": "detach", "b": "bind", "a": "requirepass", "size": "nodes",
     "count": "nodes", "password": "requirepass", "pass": "requirepass", "auth": "requirepass", "host": "bind",
@@ -14,11 +13,6 @@ _OPTION_ALIASES = {
     "config": "include", "conf": "include", "version": "redis-version",
 }  # fmt: skip
 """Option names that are common in other tools, mapped to their equivalents here."""
-
-
-def is_node_option(name: str) -> bool:
-    """Return whether `name` is a setting or directive of redis.conf."""
-    return name in BY_NAME or name in _DIRECTIVES
 
 
 def find_nearest_option(name: str, own_names: Iterable[str]) -> str:
@@ -47,27 +41,27 @@ def find_invalid_argument(options: Sequence[str], own_names: Iterable[str]) -> s
 
     `options` are the arguments left after click has parsed the command's own options, whose names are `own_names`.
     """
-    is_value_next = False
-    for index, argument in enumerate(options):
-        if is_value_next:
-            is_value_next = False
-            continue
-        if not argument.startswith("-"):
-            if any(earlier.startswith("--") for earlier in options[:index]):
-                continue  # An additional value of a multi-value setting.
-            meant = _guess_option(argument, own_names)
+    for option in split_options(options, is_node_option):
+        first = option[0]
+        if not first.startswith("-"):
+            meant = _guess_option(first, own_names)
             suggestion = f". Did you mean {meant}?" if meant else ""
-            return f"Unexpected argument {argument}: `hashslot up` takes only options{suggestion}"
-        name, equals, value = argument.lstrip("-").partition("=")
-        name = name.partition(" ")[0].lower()
-        if argument.startswith("--") and is_node_option(name):
-            if equals and " " not in argument:
-                given, meant = mask_passwords([argument, f"--{name} {value}"])
-                return f"No such option {given}. Did you mean {meant}?"
-            is_value_next = " " not in argument
-            continue
-        if argument[1:2].isdigit() and index:
-            continue  # A negative number.
-        nearest = find_nearest_option(name, own_names)
-        return f"No such option {argument.partition('=')[0]}" + (f". Did you mean --{nearest}?" if nearest else "")
+            return f"Unexpected argument {first}: `hashslot up` takes only options{suggestion}"
+        flag, equals, value = first.partition("=")
+        name = flag.removeprefix("--").partition(" ")[0].lower()
+        if not is_node_option(name):
+            return _describe_unknown(first, own_names)
+        if equals and " " not in first:
+            given, meant = mask_passwords([first, f"--{name} {value}"])
+            return f"No such option {given}. Did you mean {meant}?"
+        for argument in option[1 if " " in first else 2 :]:
+            if argument.startswith("-") and not argument[1:2].isdigit():  # It is no negative number either.
+                return _describe_unknown(argument, own_names)
     return ""
+
+
+def _describe_unknown(argument: str, own_names: Iterable[str]) -> str:
+    """Return the error message for the unknown option `argument`, with a suggestion."""
+    flag = argument.partition("=")[0]
+    nearest = find_nearest_option(flag.lstrip("-").partition(" ")[0].lower(), own_names)
+    return f"No such option {flag}" + (f". Did you mean --{nearest}?" if nearest else "")

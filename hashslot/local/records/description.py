@@ -4,7 +4,6 @@ import os
 from typing import TYPE_CHECKING, Any
 
 from hashslot.gossip.ids import Address
-from hashslot.local.launching.node_options import list_option_names
 from hashslot.local.launching.tls_setup import get_client_files
 from hashslot.local.records.run_directory import format_url, resolve_log_path
 
@@ -39,7 +38,7 @@ def build_cluster_record(setup: ClusterSetup, description: dict[str, Any]) -> di
 
     `description` is a result of `describe_cluster`.
     """
-    has_logfile = "logfile" in list_option_names(setup.manifest.options)
+    has_logfile = "logfile" in setup.manifest.options
     nodes = [
         node | {"log": resolve_log_path(child.directory, setup.settings.logfile) if has_logfile else child.log_path}
         for node, child in zip(description["nodes"], setup.children, strict=True)

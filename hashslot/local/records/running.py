@@ -10,7 +10,6 @@ from msgspec import Struct, convert
 from hashslot.client.options import ConnectOptions, StoredLogin, TlsOptions
 from hashslot.health.summary import HealthSummary
 from hashslot.local.launching.children import LOG_FILE, SECRET_FILE
-from hashslot.local.launching.node_options import choose_admin_login, may_restrict_default_user, share_includes
 from hashslot.local.records.detached import find_detached
 from hashslot.local.records.run_directory import LocalServerError, has_launcher, read_own_record, read_records
 from hashslot.local.survey import survey_health
@@ -119,34 +118,37 @@ def _read_settings(server: RunningServer, options: Sequence[str] = ()) -> Config
     """Return the stored settings of `server`, or those of the node `options` if it stores none. None if they are invalid."""
     # Imported late, because they load a whole node.
     from hashslot.local.launching.cluster_dir import CorruptManifestError, read_manifest
+    from hashslot.local.spec.options import NodeOptions
     from hashslot.node.runtime.configuration import read_config
     from hashslot.node.settings.config_file import ConfigFileError
 
     try:
         stored = read_manifest(Path(server.directory))
         mode = ["--cluster-enabled", "yes"] if server.kind == "cluster" else []
-        return read_config([*mode, *share_includes(stored.options if stored else options)])
+        return read_config(mode + (stored.options if stored else NodeOptions.parse(options)).share_includes().arguments)
     except OSError, CorruptManifestError, ConfigFileError:
         return None
 
 
+def _find_login(server: RunningServer, options: Sequence[str] = (), *, is_launcher: bool = False) -> tuple[str, str] | None:
+    """Return the result of `find_tool_login` for `server`, or None if its settings are invalid."""
+    from hashslot.local.spec.tool_login import find_tool_login
+
+    config = _read_settings(server, options)
+    return None if config is None else find_tool_login(Path(server.directory), config, is_launcher=is_launcher)
+
+
 def read_login(server: RunningServer, options: Sequence[str]) -> Sequence[str]:
     """Return the arguments of AUTH for `server`, which `hashslot up` has started with the node `options`."""
-    config = _read_settings(server, options)
-    return () if config is None else ConnectOptions(*choose_admin_login(config)).credentials
+    return ConnectOptions(*_find_login(server, options, is_launcher=True) or ()).credentials
 
 
 def read_connect_options(server: RunningServer) -> ConnectOptions | None:
     """Return the TLS options and the stored login of `server`, or None unless this user's `hashslot up` still runs it."""
-    directory = Path(server.directory)
-    if not read_own_record(directory) or (config := _read_settings(server)) is None:
+    if not read_own_record(Path(server.directory)) or (login := _find_login(server)) is None:
         return None
-    user, password = "", config.requirepass
-    if may_restrict_default_user(config):
-        with suppress(OSError):
-            user, password = CONTROL_USER, (directory / SECRET_FILE).read_text(encoding="utf-8")
-    login = StoredLogin(user, password, {(node.host, node.port) for node in server.nodes})
-    return ConnectOptions(tls=_build_tls_options(server), stored_login=login)
+    addresses = {(node.host, node.port) for node in server.nodes}
+    return ConnectOptions(tls=_build_tls_options(server), stored_login=StoredLogin(*login, addresses))
 
 
 def _build_tls_options(server: RunningServer) -> TlsOptions | None:

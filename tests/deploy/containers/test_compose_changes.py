@@ -167,7 +167,7 @@ def test_applications_do_not_notice_a_new_shard_an_upgrade_and_a_removal(checkou
         checkout.run(COMMANDS["add-shard"])
         checkout.assert_serves_data(shards=4)
 
-        checkout.edit('"--appendonly", "yes",', '"--appendonly", "yes", "--maxclients", "777",')
+        checkout.edit('"failover",', '"failover", "--maxclients", "777",')
         output = checkout.run(COMMANDS["upgrade"])
         assert [checkout.call(port, "INFO", "clients")["maxclients"] for port in range(7000, 7008)] == [777] * 8, output
 
@@ -192,7 +192,7 @@ def test_mode_stays_without_its_variable_and_changes_in_an_upgrade(checkout):
     assert list_sync_states(checkout) == ["off"] * 6
 
     checkout.run("for n in 0 1 2 3 4 5; do docker compose exec -T node-$n rm sync-eligible; done")  # As in version 0.7.
-    checkout.edit('"--appendonly", "yes",', '"--appendonly", "yes", "--maxclients", "777",')
+    checkout.edit('"failover",', '"failover", "--maxclients", "777",')
     with write_on_host(checkout) as writer:
         checkout.run(COMMANDS["upgrade"])
         until(lambda: list_sync_states(checkout) == SYNCHRONOUS, "synchronous", 60)

@@ -1,14 +1,9 @@
 """Which containers do not start, because they would lack their password or TLS."""
 
-import random
-
 import pytest
 
 from deploy.image import access, hashslot_program, redis_server
 from deploy.image.variables import NO_PASSWORD, REUSE_PASSWORD, ContainerConfigError
-from hashslot.cluster.startup.nodes_conf import format_nodes_conf
-from hashslot.cluster.topology import build_saved_state, plan_topology
-from hashslot.gossip.ids import Address
 from hashslot.node.runtime.configuration import read_config
 
 WAIVER = {NO_PASSWORD: "yes"}
@@ -30,12 +25,16 @@ def test_member_that_has_had_a_password_starts_without_one_only_if_told_to(tmp_p
     start_member(tmp_path)
 
 
-def test_member_restored_without_its_protection_file_still_needs_a_password(tmp_path):
-    planned = plan_topology([Address("127.0.0.1", 7000, 17000)], 0, random.Random(1))
-    (tmp_path / "nodes.conf").write_bytes(format_nodes_conf(build_saved_state(planned, planned[0].id)))
-    with pytest.raises(ContainerConfigError, match="needs a password"):
-        start_member(tmp_path)
-    start_member(tmp_path, "--requirepass", "secret")
+@pytest.mark.parametrize("name", ["nodes.conf", "dump.rdb"])
+@pytest.mark.parametrize("remedy", [(("--requirepass", "secret"), {}), ((), WAIVER)])
+def test_volume_with_data_but_without_its_protection_file_starts_open_only_if_told_to(tmp_path, name, remedy):
+    (tmp_path / name).write_bytes(b"data")
+    for _ in range(2):
+        with pytest.raises(ContainerConfigError, match=f"has data.*HASHSLOT_PASSWORD.*{NO_PASSWORD}=yes once"):
+            start_member(tmp_path)
+    options, variables = remedy
+    start_member(tmp_path, *options, **variables)
+    start_member(tmp_path, *options)
 
 
 def test_member_returns_to_a_replaced_password_only_if_told_to(tmp_path):

@@ -10,7 +10,6 @@ from hashslot.changes.restart_plan import choose_successor, describe_restarts, e
 from hashslot.changes.scale import _describe
 from hashslot.changes.scale_plan import plan_even_slots, plan_scale
 from hashslot.changes.setting_changes import SettingChange, explain_refusal, list_changes
-from hashslot.changes.stored_options import merge_options
 from hashslot.formats.host_port import HostPort
 from hashslot.health.observed import NodeEntry, NodesReply, ObservedCluster, ObservedNode
 from hashslot.local.errors import LaunchError
@@ -108,12 +107,6 @@ def test_restarted_node_is_not_back_while_another_awaits_its_answer():
 
     assert explain_missing_contact(build(True), "1") == "h:0 gets no answer from h:1 on the cluster bus"
     assert not explain_missing_contact(build(False), "1")
-
-
-def test_users_merge_by_name_in_every_spelling():
-    stored = ["--user", "a", "on", "--user b on", "--USER", "'c' on", "--user", "d on", "--hz", "5"]
-    merged = merge_options(stored, {"user": "a off\nb off\nc off"})
-    assert merged == ["--user", "d on", "--hz", "5", "--user", "a off", "--user", "b off", "--user", "c off"]
 
 
 def test_different_changes_of_one_user_are_refused_unless_the_command_names_it():

@@ -7,7 +7,7 @@ import pytest
 
 from hashslot.local.launching.cluster_setup import ClusterSetup
 from hashslot.local.launching.launch_options import LaunchOptions
-from hashslot.local.launching.replication_mode import describe_promise, is_synchronous
+from hashslot.local.spec.kept_cluster import describe_promise, is_synchronous
 from hashslot.node.runtime.configuration import read_config
 
 SYNCHRONOUS = (True, "yes", "always")

@@ -1,0 +1,1 @@
+"""The description of a cluster that `up`, `restart` and the image share: its options, defaults, logins and protection."""
