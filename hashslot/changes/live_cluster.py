@@ -7,7 +7,7 @@ cluster.json, and each step leaves a cluster that serves. That is why repeating 
 import copy
 import os
 import shutil
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
@@ -21,19 +21,24 @@ from hashslot.client.options import ConnectOptions
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, NodeId
 from hashslot.health.checks import find_problems
+from hashslot.health.node_status import StatusFields
 from hashslot.health.observed import ObservedCluster
 from hashslot.health.verdict import list_obstacles
 from hashslot.local import ports
-from hashslot.local.errors import LaunchError
-from hashslot.local.launching.children import ChildNode
+from hashslot.local.errors import LaunchError, describe_refused_process
+from hashslot.local.launching import cluster_dir
+from hashslot.local.launching.children import ChildNode, build_node_program, format_node_command
 from hashslot.local.launching.cluster_setup import ClusterSetup
 from hashslot.local.launching.launch_options import LaunchOptions
-from hashslot.local.launching.start_requests import RunningLauncher, lock_starts
-from hashslot.local.launching.startup import wait_for_node_id
+from hashslot.local.launching.readiness import require_admission
+from hashslot.local.launching.start_lock import lock_starts
+from hashslot.local.launching.startup import ClusterStartup, wait_for_node_id
 from hashslot.local.launching.tls_setup import build_client_options
 from hashslot.local.records.description import build_cluster_record, describe_cluster
 from hashslot.local.records.detached import find_detached
 from hashslot.local.records.run_directory import has_launcher, read_own_record, update_record
+from hashslot.local.remote_control.launcher_client import LauncherClient
+from hashslot.local.remote_control.messages import LauncherAction, LauncherCommand, LauncherReply
 from hashslot.node.aof.retained_files import REMOVED_NODE_PREFIX, RETAINED_DIRECTORY, read_roles
 from hashslot.node.replication.discarded import DIRECTORY_NAME as DISCARDED_DIRECTORY
 from hashslot.node.settings.config import Config
@@ -72,14 +77,20 @@ class LiveCluster:
 
     Attributes:
         printed_address: The address that `hashslot up` has given the user for clients.
+        launcher_pid: The launcher's process ID, after the first request.
         is_changing: Whether the command has begun to run its plan.
     """
 
-    def __init__(self, setup: ClusterSetup, printed_address: HostPort) -> None:
-        """Create the object for the cluster that `setup` has loaded."""
+    def __init__(self, setup: ClusterSetup, printed_address: HostPort, *, sends_programs: bool = True) -> None:
+        """Create the object for the cluster that `setup` has loaded. The caller holds the lock of `lock_starts`.
+
+        Unless it `sends_programs`, nodes start as the launcher has started them before.
+        """
         self.setup = setup
         self.printed_address = printed_address
-        self.launcher = RunningLauncher(setup, follows_orders=True)
+        self._launcher = LauncherClient.connect(setup.directory)
+        self._sends_programs = sends_programs
+        self.launcher_pid = 0
         self.is_changing = False
 
     @property
@@ -111,19 +122,17 @@ class LiveCluster:
 
         Raises: LaunchError if one does not start, or a running one rejects the stored login.
         """
-        self.launcher.fetch_pids()
+        self.fetch_pids()
         missing = [child for child in self.setup.children if not child.pid or child.is_lost]
         if not missing:
             if any(map(self._is_starting, self.setup.children)):  # An interrupted restart has just stopped it.
-                self.launcher.wait_until_ready(display.print_line)
+                self.wait_until_ready(display.print_line)
             return True
         names = ", ".join(child.name for child in missing)
         display.print_line(f"These nodes are not running, and are started before the rest is planned: {names}.")
         if not confirm_plan(yes, dry_run):
             return False
-        self.launcher.start_missing_nodes(display.print_line)
-        for child in missing:
-            self.launcher.send_order("ready", child)
+        self.complete(display.print_line)
         return True
 
     def _is_starting(self, child: ChildNode) -> bool:
@@ -136,7 +145,73 @@ class LiveCluster:
         """Write the present options to cluster.json, and have the launcher use them for any node that it starts again."""
         self.setup.save_manifest()
         for child in self.setup.children:
-            self.launcher.send_order("ready", child)
+            self.send_order("ready", child)
+
+    # Requests to the launcher -----------------------------------------------------------------------------------------
+
+    def send_order(self, action: LauncherAction, child: ChildNode | None = None) -> dict[str, int]:
+        """Have the launcher apply `action` to `child`, which starts with the setup's present options from then on.
+
+        Returns the process ID of each node that the launcher has, by name. That of a stopped node is 0.
+
+        Raises: LaunchError if the launcher fails or does not answer.
+        """
+        request = LauncherCommand(action, "" if child is None else child.name)
+        if child is not None and self._sends_programs and action != "remove":
+            arguments = self.setup.build_node_arguments(child)
+            command = format_node_command(arguments)
+            request = replace(request, program=build_node_program(arguments), log=child.log_path, command=command)
+        reply = self._launcher.execute(request, LauncherReply)
+        self.launcher_pid = reply.pid
+        return reply.pids
+
+    def fetch_pids(self) -> dict[str, int]:
+        """Update the process IDs of the setup's nodes, and return those of all the launcher's, as `send_order` does."""
+        pids = self.send_order("status")
+        for child in self.setup.children:
+            child.pid = pids.get(child.name, 0)
+        return pids
+
+    def start_node(self, child: ChildNode) -> None:
+        """Have the launcher start `child` unless it runs, and set its `pid`. Raises: LaunchError if it does not."""
+        child.pid = self.send_order("start", child).get(child.name, 0)
+        if not child.pid:  # A launcher of version 0.8 gives no reason.
+            raise LaunchError(describe_refused_process(f"node {child.name}", "the launcher has not created its process"))
+
+    def wait_until_ready(self, report: Callable[[str], None]) -> dict[str, StatusFields]:
+        """Wait until all nodes are ready, and return their states by name. See `ClusterStartup.complete`."""
+        return ClusterStartup(self.setup, self.start_node, lambda: False, report).complete()
+
+    def complete(self, report: Callable[[str], None]) -> dict[str, StatusFields]:
+        """Start or replace the nodes that do not run, and wait as `wait_until_ready` does.
+
+        Raises: LaunchError if that fails. The nodes that run are left running.
+        """
+        setup = self.setup
+        if any(child.is_lost for child in setup.children) and setup.directory.stat().st_uid != os.geteuid():
+            raise LaunchError(f"{setup.directory} belongs to another user. Run the command as that user.")
+        self.fetch_pids()
+        for child in setup.children:
+            if child.pid:  # A node that starts with an outdated password would accept it again, and could not replicate.
+                with closing(setup.open_probe(child.address)) as probe:
+                    require_admission(child.name, probe.fetch_status())
+            if child.is_lost and child.pid:
+                raise LaunchError(
+                    f"{child.name} is running, but {child.directory} is missing. Put that directory back, or stop the "
+                    f"node with `kill -9 {child.pid}` once another node has its data, and run this command again."
+                )
+        for line in setup.check_files():
+            report(line)
+        missing = [child for child in setup.children if not child.pid]
+        try:
+            for child in missing:
+                if not child.is_lost and not cluster_dir.is_in_use(child.directory):
+                    report(f"Starting {child.name}.")
+                    self.start_node(child)
+            return self.wait_until_ready(report)
+        finally:  # The launcher would otherwise outlive its nodes.
+            for child in missing if self._sends_programs else ():
+                self.send_order("ready", child)
 
     # Adding and removing processes ------------------------------------------------------------------------------------
 
@@ -180,12 +255,12 @@ class LiveCluster:
         if zone:
             setup.manifest = replace(setup.manifest, node_zones=setup.manifest.node_zones | {address.port: zone})
         try:
-            self.launcher.start_node(child)
+            self.start_node(child)
             child.id = wait_for_node_id(setup, child)
         except LaunchError:
             self.remove_node(child, keeps_files=True)  # Its log explains the failure.
             raise
-        self.launcher.send_order("ready", child)
+        self.send_order("ready", child)
         setup.children.append(child)
         setup.children.sort(key=lambda each: each.address.port)
         setup.save_manifest()
@@ -212,7 +287,7 @@ class LiveCluster:
         """Stop the node `child`, which is not a member of the cluster, and delete its files unless it `keeps_files`."""
         setup = self.setup
         port = child.address.port
-        self.launcher.send_order("remove", child)
+        self.send_order("remove", child)
         if not keeps_files:
             self._keep_discarded_files(child)
             self._keep_past(child)
@@ -227,7 +302,7 @@ class LiveCluster:
 
     def publish_nodes(self) -> None:
         """Update the nodes and TLS files that `hashslot status`, `logs` and a repeated `up --detach` use."""
-        self.launcher.fetch_pids()
+        self.fetch_pids()
         statuses = {}
         for child in self.setup.children:
             with closing(self.setup.open_probe(child.address)) as probe:
@@ -236,7 +311,7 @@ class LiveCluster:
         record = build_cluster_record(self.setup, description)
         update_record(self.setup.directory, {"nodes": record["nodes"], "tls": record["tls"]})
         for cluster, described in find_detached().items():
-            if described["pid"] == self.launcher.pid:
+            if described["pid"] == self.launcher_pid:
                 cluster.update_description({"nodes": description["nodes"], "tls": description["tls"]})
 
 

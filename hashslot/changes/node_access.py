@@ -47,7 +47,7 @@ def survey_access(cluster: LiveCluster, logins: Sequence[Login], tls: Sequence[T
     Raises: LaunchError if a node accepts none; AdminError if it does not answer.
     """
     candidates = [ConnectOptions(*login, tls=options) for options in tls for login in dict.fromkeys(logins)]
-    cluster.launcher.fetch_pids()
+    cluster.fetch_pids()
     for child in cluster.setup.children:
         deadline = time.monotonic() + READY_TIMEOUT_S
         while child.pid and not child.check_exited():

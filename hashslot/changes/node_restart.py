@@ -6,7 +6,6 @@ can log in, it replicates, every other node has had an answer from it, and its a
 
 import shutil
 import socket
-import time
 from collections.abc import Collection, Sequence
 from contextlib import closing, suppress
 
@@ -17,6 +16,7 @@ from hashslot.changes.live_cluster import LiveCluster, get_host_port
 from hashslot.changes.node_settings import build_node_config, require_settings
 from hashslot.changes.restart_plan import explain_missing_contact
 from hashslot.client.replies import parse_info_fields, reply_to_text
+from hashslot.client.waiting import Deadline, wait_until
 from hashslot.formats.host_port import HostPort
 from hashslot.formats.sentences import end_sentence
 from hashslot.health.observed import ObservedNode
@@ -53,7 +53,7 @@ class NodeRestart:
         if has_aof and not is_aof_on(connection):  # CONFIG SET has turned it off, or it has crashed during the switch.
             turn_aof_on(connection, child)
         self._kept_path.unlink(missing_ok=True)  # The user has named each that differs.
-        pid = cluster.launcher.send_order("restart", child)[child.name]
+        pid = cluster.send_order("restart", child)[child.name]
         try:
             with suppress(NodeUnreachable):  # The node closes the connection when it exits. A large save may take longer.
                 connection.execute("SHUTDOWN", *([] if has_aof else ["SAVE"]))
@@ -61,7 +61,7 @@ class NodeRestart:
         except AdminError:
             cluster.setup.set_node_options(self._previous_options)
             self._restore_kept_settings()
-            cluster.launcher.send_order("ready", child)
+            cluster.send_order("ready", child)
             raise
 
     def await_return(self, requested: Collection[str]) -> None:
@@ -125,9 +125,9 @@ class NodeRestart:
                 connection.execute("PING")
             except AdminError:
                 if self._node.entry.slots and not keeps_data:
-                    cluster.launcher.send_order("ready", child)
+                    cluster.send_order("ready", child)
                     raise AdminError("it keeps running, because it may have writes that it would not save") from None
-                pid = cluster.launcher.send_order("restart", child)[child.name]
+                pid = cluster.send_order("restart", child)[child.name]
                 child.terminate()
                 self._wait_for_exit(connection, pid)
             else:
@@ -139,24 +139,20 @@ class NodeRestart:
         Raises: AdminError if it has given up its shutdown, or hangs.
         """
         child = self._child
-        progressed_at = checked_at = time.monotonic()
+        deadline = Deadline(STOP_TIMEOUT_S + self._cluster.setup.settings.shutdown_timeout)
         size = 0
-        while is_process_running(pid):
-            time.sleep(_POLL_S)
-            if time.monotonic() < checked_at + _REPORT_AFTER_S:
-                continue
+        while not wait_until(lambda: not is_process_running(pid), _REPORT_AFTER_S, _POLL_S):
             display.print_line(f"Waiting: {child.name} is saving its data.")
             with suppress(NodeUnreachable):
                 fields = parse_info_fields(connection.execute("INFO", "server"))
                 if fields["process_id"] == str(pid) and "shutdown_in_milliseconds" not in fields:
                     raise AdminError(f"{child.name} has not shut down, and keeps running. See {child.log_path}")
-            checked_at = time.monotonic()
             previous_size = size
             with suppress(FileNotFoundError):  # It has just renamed its snapshot.
                 size = sum(path.stat().st_size for path in child.directory.glob("*.rdb"))
             if size != previous_size:
-                progressed_at = checked_at
-            elif checked_at > progressed_at + STOP_TIMEOUT_S + self._cluster.setup.settings.shutdown_timeout:
+                deadline.extend()
+            elif deadline.has_passed:
                 raise AdminError(f"{child.name} (pid {pid}) neither exits nor saves. See {child.log_path}")
 
     def _start_and_wait(self) -> None:
@@ -165,8 +161,8 @@ class NodeRestart:
         Raises: LaunchError or AdminError with the cause otherwise.
         """
         cluster, node = self._cluster, self._node.id
-        cluster.launcher.start_node(self._child)
-        cluster.launcher.wait_until_ready(display.print_line)
+        cluster.start_node(self._child)
+        cluster.wait_until_ready(display.print_line)
         with cluster.connect() as remote:
             try:
                 remote.wait_until(lambda observed: not explain_missing_contact(observed, node), "the cluster bus")
@@ -208,7 +204,7 @@ class NodeRestart:
     def _finish(self) -> None:
         """Report the node as ready, and remove the files that it does not keep up to date."""
         setup, child = self._cluster.setup, self._child
-        self._cluster.launcher.send_order("ready", child)
+        self._cluster.send_order("ready", child)
         settings = build_node_config(setup, child)
         if not setup.is_persistent and not settings.save:  # After a crash, that snapshot would bring back deleted keys.
             (child.directory / settings.dbfilename).unlink(missing_ok=True)

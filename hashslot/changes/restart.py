@@ -288,7 +288,7 @@ def _await_synchronous_mode(cluster: LiveCluster, nodes: Collection[NodeId]) -> 
                 "the end of synchronous mode",
             )
     try:
-        cluster.launcher.wait_until_ready(display.print_line)
+        cluster.wait_until_ready(display.print_line)
     except LaunchError as error:
         raise AdminError(f"the cluster has not become ready in its new mode: {str(error).rstrip('.')}") from None
 

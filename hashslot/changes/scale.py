@@ -156,7 +156,7 @@ def _find_leftovers(cluster: LiveCluster, remote: RemoteCluster) -> Iterator[tup
     A node that has been given slots or has joined another cluster since is left alone.
     """
     members = {member.host for member in remote.observed.members.values()}
-    for name in cluster.launcher.fetch_pids():
+    for name in cluster.fetch_pids():
         address = split_host_port(name)
         if address in members:
             continue

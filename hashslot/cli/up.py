@@ -229,33 +229,33 @@ def _complete_running_cluster(requested: LaunchOptions, arguments: Sequence[str]
     """
     from hashslot.cli.output import print_connect_hints, print_nodes_table
     from hashslot.local.launching.cluster_setup import ClusterSetup
-    from hashslot.local.launching.start_requests import RunningLauncher, lock_starts
+    from hashslot.local.launching.start_lock import lock_starts
     from hashslot.local.launching.startup import judge_started_cluster
     from hashslot.local.records.description import describe_cluster
 
     setup = ClusterSetup(requested)
     record = read_own_record(setup.directory)
-    # An order has the stored options and this installation. The launcher's own may be rejected ones, or deleted.
-    sends_orders = bool(record) and not record["control"]
-    launcher = RunningLauncher(setup, follows_orders=sends_orders)
     try:
         for line in setup.load_running():
             echo(line, err=as_json)
         if all(child.is_left_running for child in setup.children):
             _report_complete_cluster(setup, arguments, detach, as_json)
             return
+        from hashslot.changes.live_cluster import LiveCluster, get_host_port
+
+        # A program has the stored options and this installation. The launcher's own may be rejected ones, or deleted.
+        live = LiveCluster(setup, get_host_port(setup.children[0]), sends_programs=bool(record) and not record["control"])
         with lock_starts(setup.directory):
-            try:
-                statuses = launcher.start_missing_nodes(partial(echo, err=as_json))
-            finally:  # The launcher would otherwise outlive its nodes.
-                for child in setup.children:
-                    if sends_orders and not child.is_left_running:
-                        launcher.send_order("ready", child)
+            statuses = live.complete(partial(echo, err=as_json))
     except OSError as error:
         raise LaunchError(f"Cannot use {error.filename or setup.directory}: {error.strerror}.") from error
     health, reason = judge_started_cluster(setup)
     if as_json:
-        description = describe_cluster(setup, statuses, None) | {"health": health, "reason": reason, "pid": launcher.pid}
+        description = describe_cluster(setup, statuses, None) | {
+            "health": health,
+            "reason": reason,
+            "pid": live.launcher_pid,
+        }
         echo(json.dumps(description | {"control": record.get("control")}))
     else:
         print_nodes_table(setup.children, statuses)

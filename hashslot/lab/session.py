@@ -9,11 +9,14 @@ from collections import deque
 from collections.abc import Callable, Coroutine, Iterable, Iterator
 from contextlib import AsyncExitStack, ExitStack, closing, contextmanager
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import IO, Any
 
 from msgspec import Struct, field, structs
 
+from hashslot.admin.members.create import ClusterCreator
+from hashslot.admin.remote.connection import AdminError
 from hashslot.client.asynchronous import AsyncConnectionPool
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import Address
@@ -26,6 +29,7 @@ from hashslot.lab.load_spec import LoadSpec
 from hashslot.lab.lost_writes import LostWriteCounter
 from hashslot.lab.metrics import Frame
 from hashslot.lab.monitor import MAX_EVENTS, ClusterMonitor
+from hashslot.lab.operations import run_in_background
 from hashslot.lab.overload import OverloadWatch
 from hashslot.lab.own_nodes import ActionError, OwnNodes
 from hashslot.lab.recording import write_frame
@@ -33,6 +37,7 @@ from hashslot.lab.sampler import KeyNaming
 from hashslot.lab.shards import ShardTracker
 from hashslot.lab.web import FrameBroadcaster, LabHttpServer, PostHandler
 from hashslot.local.remote_control.local_cluster import LocalCluster
+from hashslot.local.remote_control.messages import NotStarted
 from hashslot.local.remote_control.server_programs import HASHSLOT, ServerProgram
 
 _ACTION_TIMEOUT_S = 600.0
@@ -132,9 +137,11 @@ async def open_lab(options: LabOptions, exit_stack: AsyncExitStack, echo: Callab
         # A password without a user, as from REDISCLI_AUTH, is meant for some other server.
         access = replace(access, password=options.settings.get("requirepass", access.password if access.user else ""))
         nodes = LocalCluster(options.server, access)
-        exit_stack.push_async_callback(nodes.close)
+        exit_stack.push_async_callback(nodes.aclose)
         echo(f"Starting {options.nodes} nodes ...")
         entry = await nodes.start(options.nodes, options.replicas, options.port, options.settings, options.zones)
+        if not options.server.is_hashslot:
+            await run_in_background(partial(_form_cluster, nodes, options.replicas or 0, access))
         echo(f"The cluster is ready: hashslot cli -p {entry[1]}")
     pool = exit_stack.enter_context(closing(AsyncConnectionPool(access, _CONNECTIONS_PER_NODE)))
     generator = LoadGenerator(
@@ -158,6 +165,16 @@ async def open_lab(options: LabOptions, exit_stack: AsyncExitStack, echo: Callab
     exit_stack.callback(asyncio.create_task(overload.run()).cancel)
     monitor.field_sources += [actions.describe, overload.describe]
     return LabParts(nodes, access, monitor, pool, generator, writes, balancer, actions, listeners)
+
+
+def _form_cluster(nodes: LocalCluster, replicas: int, access: ConnectOptions) -> None:
+    """Join the `nodes` of Redis or Valkey, as `hashslot cluster create` does. Raises: NotStarted if that fails."""
+    addresses = [HostPort(*node.address) for node in nodes.nodes]
+    try:
+        with closing(ClusterCreator(addresses, replicas, access, allow_few=True)) as creator:
+            creator.run()
+    except AdminError as error:
+        raise NotStarted(f"Cannot form a cluster: {error}") from None
 
 
 def _broadcast(frame: Frame, listeners: Iterable[Callable[[Frame], None]]) -> None:

@@ -1,4 +1,4 @@
-"""Supervises the nodes of `hashslot up`: reports exits and stops all nodes at the end. Performs I/O: signals, files.
+"""Supervises local nodes: serves requests, reports exits and stops all nodes at the end. Performs I/O: signals, files.
 
 Where possible, the launcher execs a minimal interpreter that runs only this module (`exec_minimal_supervisor`). The
 launcher has imported all the node code, and would otherwise keep its own copy of every memory page that the forked
@@ -12,18 +12,22 @@ import sys
 import time
 from contextlib import suppress
 
+from hashslot.local.channels import PipeChannel, SocketChannel
+from hashslot.local.errors import LaunchError, ProcessRefused, describe_refused_process
 from hashslot.node.text.terminal import escape_text, format_command
 
 TYPE_CHECKING = False  # Importing `typing` would cost memory.
 if TYPE_CHECKING:
     import subprocess
+    from collections.abc import Callable, Sequence
+    from typing import IO, Any
+
+    Message = dict[str, Any]
+    """A request or a reply of `remote_control/messages.py`, as JSON data."""
 
 NodeProgram = tuple[list[str], dict[str, str]]
 """The command line of a node in a new interpreter, and the environment variables to add."""
 
-START_REQUEST_FILE, START_REPLY_FILE = "start.request", "start.reply"
-"""The files in a cluster's directory through which other commands have nodes started (`launching/start_requests.py`)."""
-ORDER_FIELDS = ("action", "name", "log", "command", "program")
 STOPPED_LINE = "All nodes have stopped."
 """The launcher's last line of output, unless a node that keeps data has not shut down cleanly."""
 STOP_TIMEOUT_S = 60.0
@@ -71,8 +75,8 @@ class SupervisedProcess:
         self.process: subprocess.Popen[bytes] | None = None
         """Set only if the node is a new interpreter and not a fork."""
 
-    def spawn(self, program: NodeProgram) -> None:
-        """Start the node as a new interpreter, whose standard input closes when this process ends."""
+    def spawn(self, program: NodeProgram, output: IO[bytes] | None = None) -> None:
+        """Start the node as a new program, whose standard input closes when this process ends. It prints to `output`."""
         import subprocess
 
         command, variables = program
@@ -81,15 +85,17 @@ class SupervisedProcess:
             command,
             env=os.environ | variables,
             stdin=subprocess.PIPE,
-            stdout=subprocess.DEVNULL,
+            stdout=output or subprocess.DEVNULL,
+            stderr=output,
             close_fds=os.name != "posix",
         )
         self.pid = self.process.pid
 
     def send_signal(self, number: int) -> None:
         """Send the signal `number` to the process. Does nothing if the process no longer exists."""
-        with suppress(ProcessLookupError):
-            os.kill(self.pid, number)
+        if self.pid:  # PID 0 would signal this whole process group.
+            with suppress(ProcessLookupError):
+                os.kill(self.pid, number)
 
     def terminate(self) -> None:
         """Ask the node to shut down gracefully. On Windows every signal kills, so its standard input is closed instead."""
@@ -172,6 +178,8 @@ class NodeSupervisor:
         self._unclean_exits: list[str] = []
         self._parent_pid = parent_pid
         self.stop_requested = False
+        self.channel: PipeChannel | SocketChannel | None = None
+        """Where requests arrive."""
 
     @property
     def nodes(self) -> tuple[SupervisedProcess, ...]:
@@ -204,10 +212,7 @@ class NodeSupervisor:
         Exits with status 1 if a node of a persistent cluster does not shut down cleanly, or if no node is left
         after a crash.
         """
-        while self.has_live_nodes() and not self.should_stop:
-            for line in (*self._continue_restarts(), *self.poll_nodes(), *self._serve_start_request()):
-                _print_line(line)
-            self.wait(_POLL_INTERVAL_S)
+        self.serve(self.execute_aloud)
         has_collapsed = not self.stop_requested and any(node.has_crashed for node in self.nodes)
         if not self.stop_requested:
             _print_line("No nodes are running.")
@@ -219,73 +224,95 @@ class NodeSupervisor:
         if has_collapsed:
             sys.exit(1)
 
-    def _serve_start_request(self) -> list[str]:
-        """Carry out the request of another command, if there is one. Return messages for the user.
+    def serve(self, execute: Callable[[Message], Message]) -> None:
+        """Have `execute` carry out the requests, and print the nodes' exits, until none is left or a stop is requested."""
+        while self.has_live_nodes() and not self.should_stop:
+            for line in (*self._continue_restarts(), *self.poll_nodes()):
+                _print_line(line)
+            self.wait(_POLL_INTERVAL_S, execute)
 
-        A request has the names of stopped nodes to start, or an order in JSON. The reply has this process's ID, and then
-        each node's name and process ID.
+    def wait(self, timeout_s: float, execute: Callable[[Message], Message]) -> None:
+        """Wait between two checks of the nodes: for `timeout_s`, or until `execute` has carried out a request."""
+        if self.channel is None:
+            time.sleep(timeout_s)
+        elif not self.channel.serve(timeout_s, lambda line: answer_request(execute, line)):
+            self.request_stop()
+
+    def execute_aloud(self, request: Message) -> Message:
+        """Carry out `request`, print what that has changed, and return the reply."""
+        if notice := self.execute(request):
+            _print_line(notice)
+        return self.describe_processes()
+
+    def describe_processes(self) -> Message:
+        """Return the fields of a `LauncherReply`."""
+        return {"pid": os.getpid(), "pids": {node.name: node.pid for node in self.nodes}}
+
+    def execute(self, request: Message) -> str:
+        """Carry out `request`, which `LauncherCommand` describes. Return a message for the user, or "".
+
+        Raises: LaunchError if the request is unknown or fails.
         """
-        request, reply = (os.path.join(self._directory, name) for name in (START_REQUEST_FILE, START_REPLY_FILE))
-        try:
-            with open(request, encoding="utf-8", errors="replace") as file:
-                text = file.read()
-                status = os.fstat(file.fileno())
-            os.unlink(request)
-        except OSError:
-            return []
-        if not text.startswith("{"):
-            named = [node for node in self.nodes if node.name in text.split() and not node.pid and self._is_persistent]
-            messages = [self._start_on_request(node) for node in named]
-        elif status.st_uid == os.geteuid() and not status.st_mode & 0o022:  # An order names a program to run.
-            messages = self._follow_order(text)
-        else:
-            messages = [f"Ignoring {request}, because another user may have written it."]
-        try:
-            with open(f"{reply}.tmp", "w", encoding="utf-8") as file:
-                print(os.getpid(), *(f"{node.name} {node.pid}" for node in self.nodes), sep="\n", file=file)
-            os.replace(f"{reply}.tmp", reply)
-        except OSError as error:
-            messages.append(f"Cannot serve the request to start nodes: {error}")
-        return messages
+        action, name = request["do"], request.get("node", "")
+        if action == "status":
+            return ""
+        if action in ("ready", "remove") and all(node.name != name for node in self.nodes):
+            return ""  # It has never started, or an interrupted command has removed it.
+        node = self._store_program(request) if "program" in request else self.find_node(name)
+        match action:
+            case "start" | "restart":
+                node.is_restarting = action == "restart"
+                if not node.pid or node.check_exited():
+                    return self._start_on_request(node, request.get("options", ()))
+            case "ready":
+                node.is_awaited = node.is_restarting = False
+            case "kill":
+                node.kill_and_wait()
+            case "remove":
+                node.kill_and_wait()
+                self.remove_node(node)
+                return f"node {name} has left the cluster"
+            case "stop" | "continue":
+                if os.name != "posix":
+                    raise LaunchError("This system cannot suspend a process. Partition the node instead (partition).")
+                node.send_signal(signal.SIGSTOP if action == "stop" else signal.SIGCONT)
+            case "adopt":
+                node.pid, node.process = request["pid"], None
+            case _:
+                raise LaunchError(f"Unknown control command {action!r}.")
+        return ""
 
-    def _follow_order(self, text: str) -> list[str]:
-        """Carry out the order in `text`, which `launching/start_requests.py` describes. Return messages for the user."""
-        import json
+    def find_node(self, name: str) -> SupervisedProcess:
+        """Return the node `name`. Raises: LaunchError if this process does not supervise it."""
+        for node in self.nodes:
+            if node.name == name:
+                return node
+        raise LaunchError(f"{name} has joined after the cluster was started. Restart the cluster to include it.")
 
-        try:
-            order = json.loads(text)
-            action, name, log_path, command, (arguments, variables) = (order[field] for field in ORDER_FIELDS)
-        except ValueError, KeyError, TypeError:
-            return ["Ignoring a malformed request."]
-        node = next((node for node in self.nodes if node.name == name), None)
-        if action == "remove" and node is not None:
-            node.kill_and_wait()
-            self.remove_node(node)
-            return [f"node {name} has left the cluster"]
-        if action == "ready" and node is not None:
-            node.program = (arguments, variables)
-            node.command = command
-            node.is_awaited = node.is_restarting = False
-        if action not in ("start", "restart"):
-            return []
-        node = node or self.add_process(name, log_path)
+    def _store_program(self, request: Message) -> SupervisedProcess:
+        """Make the node of `request`, which may be new, start with the request's program from now on. Return the node."""
+        name, (arguments, variables) = request["node"], request["program"]
+        node = next((node for node in self.nodes if node.name == name), None) or self.add_process(name, request["log"])
         node.program = (arguments, variables)
-        node.command = command
+        node.command = request["command"]
         node.is_awaited = True
-        node.is_restarting = action == "restart"
-        return [] if node.pid and not node.check_exited() else [self._start_on_request(node)]
+        return node
 
     def _continue_restarts(self) -> list[str]:
         """Start the nodes that have shut down for a restart. Return messages for the user."""
-        return [self._start_on_request(node) for node in self.nodes if node.is_restarting and node.check_exited()]
+        messages = []
+        for node in self.nodes:
+            if node.is_restarting and node.check_exited():
+                try:
+                    messages.append(self._start_on_request(node))
+                except LaunchError as error:
+                    messages.append(str(error))
+        return messages
 
-    def _start_on_request(self, node: SupervisedProcess) -> str:
-        """Start the stopped `node`, and return a message for the user."""
+    def _start_on_request(self, node: SupervisedProcess, options: Sequence[str] = ()) -> str:
+        """Start the stopped `node`, and return a message for the user. Raises: LaunchError if that fails."""
         node.is_restarting = False
-        try:
-            self.start_again(node)
-        except OSError as error:
-            return f"A request to start {node.name} has failed. {error}"
+        self.start_again(node, options)
         return f"node {node.name} started again (pid {node.pid})"
 
     def add_process(self, name: str, log_path: str) -> SupervisedProcess:
@@ -297,20 +324,20 @@ class NodeSupervisor:
         """Stop supervising `node`, which has exited."""
         self._nodes = tuple(other for other in self._nodes if other is not node)
 
-    def start_again(self, node: SupervisedProcess) -> None:
-        """Start the stopped `node`."""
-        assert node.program is not None
-        node.spawn(node.program)
+    def start_again(self, node: SupervisedProcess, options: Sequence[str]) -> None:
+        """Start the stopped `node` with its program. Only a whole launcher can add `options`. Raises: LaunchError."""
+        if node.program is None:
+            raise LaunchError(f"The launcher cannot start {node.name} again. {self.explain_start(node)}")
+        try:
+            node.spawn(node.program)
+        except OSError as error:
+            raise ProcessRefused(describe_refused_process(f"node {node.name}", error.strerror)) from error
 
     def explain_start(self, node: SupervisedProcess) -> str:
         """Return how the user can start the stopped `node`."""
         if self._is_persistent:
             return f"To start it again: hashslot up --dir {format_command(self._directory)}"
         return f"To start this one manually: {node.command}"
-
-    def wait(self, timeout_s: float) -> None:
-        """Sleep for `timeout_s` seconds. The supervisor calls this between two checks of the nodes."""
-        time.sleep(timeout_s)
 
     def has_live_nodes(self) -> bool:
         """Return whether any node is still running, or a command is bringing one back."""
@@ -328,6 +355,9 @@ class NodeSupervisor:
         """Stop all nodes and delete the temporary directory, if there is one."""
         self.stop_requested = True
         self.stop_nodes()
+        if isinstance(self.channel, SocketChannel):
+            self.channel.close()
+            self.channel = None
         if not self.keeps_directory:
             import shutil
 
@@ -359,10 +389,14 @@ class NodeSupervisor:
         `command` and `environment` run Python with `MINIMAL_PYTHON_ARGS`, and the descriptors in `files` stay open. Returns
         only if the exec fails or a stop has already been requested.
         """
+        listener = self.channel.descriptor if isinstance(self.channel, SocketChannel) else None
+        if listener is not None:
+            files = [*files, listener]
         state = (
             self._directory,
             self._is_persistent,
             files,
+            listener,
             self._parent_pid,
             _read_process_name(),
             [(node.name, node.log_path, node.pid, node.command, node.program) for node in self.nodes],
@@ -377,6 +411,19 @@ class NodeSupervisor:
             if not self.should_stop:
                 os.execve(command[0], command, environment)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, _STOP_SIGNALS)
+
+
+def answer_request(execute: Callable[[Message], Message], line: bytes) -> bytes:
+    """Have `execute` carry out the request in `line`, and return the line with its reply or its error."""
+    import json  # Unlike msgspec, it can encode a password or path that is not valid UTF-8.
+
+    try:
+        reply = execute(json.loads(line))
+    except (LaunchError, OSError) as error:
+        reply = {"error": str(error)}
+    except (ValueError, LookupError, TypeError) as error:
+        reply = {"error": f"The launcher does not understand the request ({error}). It may be another version."}
+    return json.dumps(reply).encode() + b"\n"
 
 
 def is_process_running(pid: int) -> bool:
@@ -414,10 +461,13 @@ def main() -> None:
 
     The nodes' PIDs and names come from an environment variable that `exec_minimal_supervisor` has set.
     """
-    directory, is_persistent, files, parent, name, nodes = marshal.loads(bytes.fromhex(os.environ.pop(_STATE_VARIABLE)))
+    state = marshal.loads(bytes.fromhex(os.environ.pop(_STATE_VARIABLE)))
+    directory, is_persistent, files, listener, parent, name, nodes = state
     for descriptor in files:
         os.set_inheritable(descriptor, False)
     supervisor = NodeSupervisor(tuple(SupervisedProcess(*node) for node in nodes), directory, is_persistent, parent)
+    if listener is not None:
+        supervisor.channel = SocketChannel(directory, listener)
     supervisor.install_signal_handlers()
     signal.pthread_sigmask(signal.SIG_UNBLOCK, _STOP_SIGNALS)
     if name:

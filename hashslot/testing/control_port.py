@@ -13,6 +13,7 @@ import ssl
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 
 from hashslot.formats.units import has_time_unit
 from hashslot.gossip.ids import Address
@@ -20,7 +21,9 @@ from hashslot.local.errors import LaunchError
 from hashslot.local.launching.launcher import Launcher
 from hashslot.local.launching.readiness import format_address
 from hashslot.local.remote_control import control
-from hashslot.local.remote_control.messages import LauncherCommand, LauncherReply, NodeHandle, NotStarted
+from hashslot.local.remote_control.launcher_client import LauncherClient
+from hashslot.local.remote_control.messages import NodeHandle
+from hashslot.local.supervisor import answer_request
 from hashslot.node.base.system_errors import describe_listen_error
 from hashslot.node.base.version import REDIS_VERSION
 from hashslot.node.commands.arguments import parse_integer
@@ -86,27 +89,6 @@ _HELP = {
 }
 
 
-class _OwnLauncher:
-    """The `LauncherChannel` of a launcher in this process."""
-
-    def __init__(self, launcher: Launcher) -> None:
-        """Wrap `launcher`, whose nodes are already running."""
-        self._launcher: Launcher | None = launcher
-
-    def start(self) -> LauncherReply:
-        """Return the launcher's description of its nodes. Nothing is started, because they are already running."""
-        return self.execute(LauncherCommand("status"))
-
-    def execute(self, request: LauncherCommand) -> LauncherReply:
-        """Have the launcher in this process perform `request`, such as killing a node, and return its reply."""
-        assert self._launcher is not None
-        return control.execute_command(self._launcher, request)
-
-    def close(self) -> None:
-        """Drop the reference to the launcher. The nodes are not stopped here, because the launcher stops them itself."""
-        self._launcher = None
-
-
 class RehearseCommands:
     """Runs the REHEARSE subcommands of the control port on a `Cluster` or `Server`."""
 
@@ -130,7 +112,7 @@ class RehearseCommands:
         try:
             self._parts.group.refresh_nodes()
             reply = self._run_failure(name, args[2:]) or self._run_resharding(name, args[2:]) or self._run_other(name, args)
-        except (ValueError, TypeError, OSError, NotStarted, LaunchError) as error:
+        except (ValueError, TypeError, OSError, LaunchError) as error:
             raise CommandError(f"ERR {str(error).removeprefix('ERR ')}") from None
         return reply
 
@@ -329,7 +311,7 @@ class ControlPort:
         servers = (
             Cluster(nodes=len(launcher.children), replicas=manifest.replicas) if launcher.setup.is_clustered else Server()
         )
-        servers._attach(_OwnLauncher(launcher), may_have_clients=True)
+        servers._attach(LauncherClient(partial(answer_request, partial(control.execute_command, launcher))))
         self._commands = RehearseCommands(servers, launcher.setup.is_persistent)
         self._tls = self._create_tls_context() if config.tls_cluster else None
         self._listener = _listen(manifest.bind, [port] if port is not None else [max(0, manifest.port - 1), 0])

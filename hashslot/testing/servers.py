@@ -10,7 +10,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, cast
 
 from hashslot.formats.units import has_time_unit
-from hashslot.local.remote_control.launcher_process import LauncherChannel
+from hashslot.local.remote_control.launcher_client import LauncherClient
 from hashslot.local.remote_control.messages import NodeHandle
 from hashslot.node.access.launcher_login import CONTROL_USER
 from hashslot.node.state.adjustable_clock import ClockState
@@ -94,21 +94,21 @@ class ManagedServers(ABC):
 
         Raises: NotStarted if the nodes cannot be started. The message gives the reason.
         """
-        if not self._parts.group.processes.is_attached:
-            self._attach(self._parts.group.launch())
+        if not self._parts.group.is_attached:
+            self._attach()
         return self
 
-    def _attach(self, launcher: LauncherChannel, *, may_have_clients: bool = False) -> None:
-        """Take control of the nodes of `launcher`. `start` calls this, and so does the control port of `hashslot up`.
+    def _attach(self, running: LauncherClient | None = None) -> None:
+        """Start the nodes or, for the control port of `hashslot up`, take control of those of the `running` launcher.
 
-        With `may_have_clients`, the nodes are not reset, so what their clients have done lasts until the first `reset`.
+        Those are not reset, so what their clients have done lasts until the first `reset`.
         """
         parts = self._parts
         try:
-            parts.group.attach(launcher)
+            parts.group.start(running)
             self.password = parts.group.details.password  # It may come from an included file.
             self.tls_options = build_tls_options(parts.group.details.tls)
-            parts.resetter.record_initial_state(may_have_clients)
+            parts.resetter.record_initial_state(running is not None)
             self._closing.callback(parts.request_faults.forget)
             self._closing.callback(parts.endpoint.close)
             self._closing.enter_context(parts.clock.follow_mocks())

@@ -56,7 +56,7 @@ async def run_verification(options: VerifyOptions, stop: asyncio.Event, show_pro
         cluster = LocalCluster(access=access)
         if options.entry is None:
             show_progress(f"Starting {options.nodes} nodes", 0)
-            cleanup.push_async_callback(cluster.close)
+            cleanup.push_async_callback(cluster.aclose)
             await cluster.start(options.nodes, options.replicas, 0, {"appendonly": "yes", **options.settings})
             addresses = [node.address for node in cluster.nodes]
         else:

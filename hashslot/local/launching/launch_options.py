@@ -24,6 +24,8 @@ class LaunchOptions(Struct, omit_defaults=True):
     """Make a shard serve the data that it has, if none of its nodes is known to have all."""
     allow_eviction: bool = False
     """Allow `options` to lower `maxmemory` below what the nodes may hold."""
+    program: str = ""
+    """The path of a redis-server or valkey-server to run in place of hashslot. Its nodes are not joined to a cluster."""
     clustered: bool = True
     """If False, each node is a standalone server."""
     options: list[str] = field(default_factory=list)

@@ -15,7 +15,7 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import IO
+from typing import IO, Any
 
 from msgspec.structs import replace
 
@@ -23,12 +23,13 @@ from hashslot.formats.host_port import split_host_port
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address
 from hashslot.health.node_status import StatusFields
 from hashslot.local import ports
+from hashslot.local.channels import PipeChannel, SocketChannel
 from hashslot.local.errors import LaunchError, ProcessRefused, describe_refused_process
 from hashslot.local.launching import cluster_dir
 from hashslot.local.launching.children import ChildNode, build_node_program, format_node_command
 from hashslot.local.launching.cluster_setup import ClusterSetup
 from hashslot.local.launching.launch_options import LaunchOptions
-from hashslot.local.launching.start_requests import lock_starts
+from hashslot.local.launching.start_lock import lock_starts
 from hashslot.local.launching.startup import ClusterStartup, wait_for_node_id
 from hashslot.local.supervisor import CAN_WATCH_PARENT, MINIMAL_PYTHON_ARGS, NodeSupervisor, SupervisedProcess
 from hashslot.node.assembly.node import preload_commands, preload_search, warm_command_reply
@@ -73,8 +74,13 @@ class Launcher(NodeSupervisor):
 
     @property
     def nodes(self) -> tuple[SupervisedProcess, ...]:
-        """The processes of all nodes that this launcher manages, running or not."""
-        return tuple(self.children)
+        """The processes of all nodes that have not been removed, running or not."""
+        return tuple(child for child in self.children if not child.is_removed)
+
+    @property
+    def is_controlled(self) -> bool:
+        """Whether a program has started this launcher for itself. Only that program then reports and restarts nodes."""
+        return isinstance(self.channel, PipeChannel)
 
     def prepare(self) -> list[str]:
         """Create the cluster's files or load the existing ones, without starting any node. Return notices for the user.
@@ -89,9 +95,20 @@ class Launcher(NodeSupervisor):
                 self.setup.save_manifest()  # For `hashslot scale` and `restart`.
         except OSError as error:
             raise LaunchError(f"Cannot write to {self.setup.directory}: {error.strerror}.") from error
+        if os.name == "posix" and not self.is_controlled:
+            try:
+                self.channel = SocketChannel.open(str(self.setup.directory))
+            except OSError as error:
+                notices.append(f"Warning: `scale` and `restart` will not work, because no socket can be created: {error}")
         return notices
 
     # Starting nodes ---------------------------------------------------------------------------------------------------
+
+    def launch(self) -> None:
+        """Prepare and start the cluster, and wait until it is usable. Raises: LaunchError; StartInterrupted."""
+        self.prepare()
+        self.start()
+        self.wait_until_usable(print_progress)
 
     def start(self) -> None:
         """Start the nodes that have their files and do not run, without waiting for them to become ready."""
@@ -113,11 +130,6 @@ class Launcher(NodeSupervisor):
                 return
             if not child.is_lost and not child.is_left_running:
                 self._spawn(child)
-
-    def signal_node(self, child: ChildNode, number: signal.Signals) -> None:
-        """Send the signal `number` to `child` if it is running."""
-        if child.pid:  # PID 0 would signal this whole process group.
-            child.send_signal(number)
 
     def start_node(self, child: ChildNode, options: Sequence[str] = ()) -> None:
         """Start `child`, with the additional arguments `options`, unless it is already running."""
@@ -151,7 +163,7 @@ class Launcher(NodeSupervisor):
 
         Raises: LaunchError if several in a row are.
         """
-        last_port = max(child.initial_address.port for child in self.children)
+        last_port = max((child.initial_address.port for child in self.children), default=0)
         for offset in range(1, _PORT_ATTEMPTS + 1):
             port = last_port + offset if self.setup.manifest.port else 0
             address = self._spare_addresses.pop(0) if self._spare_addresses else self.setup.allocate_addresses(port, 1)[0]
@@ -195,6 +207,10 @@ class Launcher(NodeSupervisor):
         for child in children:
             self._spawn(child)
 
+    def format_start_command(self, child: ChildNode, options: Sequence[str] = ()) -> str:
+        """Return the shell command that starts `child` with the additional arguments `options`."""
+        return format_node_command([*self.setup.build_node_arguments(child), *options])
+
     def _spawn(self, child: ChildNode, options: Sequence[str] = ()) -> None:
         """Start the node `child` in a new process and record its PID. Uses fork where that is safe.
 
@@ -231,6 +247,8 @@ class Launcher(NodeSupervisor):
         status = 1
         try:
             os.close(self._alive_writer)
+            if isinstance(self.channel, SocketChannel):
+                os.close(self.channel.descriptor)
             for lock in filter(None, (self.setup.lock, self._start_lock)):
                 lock.close()  # A node that outlives the launcher must not keep the next one out.
             # Ctrl-C and a terminal hangup reach the whole process group. Leave them to the parent, which stops the
@@ -294,32 +312,39 @@ class Launcher(NodeSupervisor):
     def remove_node(self, node: SupervisedProcess) -> None:
         """Stop supervising `node`, which has exited."""
         assert isinstance(node, ChildNode)
-        self.children.remove(node)
+        node.is_removed = True
 
-    def start_again(self, node: SupervisedProcess) -> None:
-        """Start the stopped `node`."""
+    def start_again(self, node: SupervisedProcess, options: Sequence[str]) -> None:
+        """Start the stopped `node` with the additional arguments `options`. Raises: ProcessRefused."""
         assert isinstance(node, ChildNode)
-        self.start_node(node)
+        self.start_node(node, options)
         node.restart_at = 0.0
 
-    def wait(self, timeout_s: float) -> None:
+    def wait(self, timeout_s: float, execute: Callable[[dict[str, Any]], dict[str, Any]]) -> None:
         """Wait for `timeout_s` between two checks of the nodes. If there is a control port, serve it meanwhile."""
-        (self.serve_control_port or super().wait)(timeout_s)
+        if self.serve_control_port is not None:
+            self.serve_control_port(timeout_s)
+            timeout_s = 0
+        super().wait(timeout_s, execute)
 
     def has_live_nodes(self) -> bool:
         """Return whether any node is running or may be restarted."""
-        may_restart = self.serve_control_port is not None or any(child.restart_at for child in self.children)
-        return may_restart or super().has_live_nodes()
+        is_restart_due = any(child.restart_at and not child.is_removed for child in self.children)
+        return self.is_controlled or self.serve_control_port is not None or is_restart_due or super().has_live_nodes()
 
     def poll_nodes(self) -> list[str]:
         """Check once for nodes that have exited, and return messages for the user about exits and restarts.
 
         With `--restart`, a node is started again by the first call that comes `_RESTART_PAUSE_S` after its exit.
         """
+        if self.is_controlled:
+            return []
         if not self.setup.requested.restart:
             return super().poll_nodes()
         messages = []
         for child in self.children:
+            if child.is_removed:
+                continue
             if not child.is_restarting and (line := child.check_exited()):
                 messages.append(line)
                 child.restart_at = time.monotonic() + _RESTART_PAUSE_S
@@ -344,3 +369,8 @@ class Launcher(NodeSupervisor):
         super().shut_down()
         for reservation in filter(None, (self.setup.free_ports, self._new_ports)):
             reservation.close()
+
+
+def print_progress(text: str) -> None:
+    """Print a message about a slow start to stderr."""
+    print(text, file=sys.stderr, flush=True)

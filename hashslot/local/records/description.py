@@ -45,5 +45,4 @@ def build_cluster_record(setup: ClusterSetup, description: dict[str, Any]) -> di
         for node, child in zip(description["nodes"], setup.children, strict=True)
     ]
     kind = "cluster" if setup.is_clustered else "server"
-    # Without "follows_orders", the `restart` of 0.7 would refuse to downgrade the nodes.
-    return description | {"kind": kind, "command": "up", "nodes": nodes, "follows_orders": True}
+    return description | {"kind": kind, "command": "up", "nodes": nodes}

@@ -17,7 +17,6 @@ import shutil
 import signal
 import sys
 import tempfile
-import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from hashlib import sha256
@@ -25,6 +24,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
+from hashslot.client.waiting import wait_until
 from hashslot.local.errors import describe_refused_process
 from hashslot.local.records.background import start_in_background
 from hashslot.local.records.run_directory import (
@@ -93,10 +93,9 @@ class DetachedCluster:
             except OSError as error:
                 raise LocalServerError(describe_refused_process("the cluster", error.strerror)) from error
         try:
-            while not self.read_description():
-                if process.poll() is not None:
-                    raise LocalServerError(self.log_path.read_text(errors="replace").strip().removeprefix("hashslot up: "))
-                time.sleep(_POLL_INTERVAL_S)
+            wait_until(lambda: self.read_description() or process.poll() is not None, interval_s=_POLL_INTERVAL_S)
+            if not self.read_description():
+                raise LocalServerError(self.log_path.read_text(errors="replace").strip().removeprefix("hashslot up: "))
             (self._directory / "arguments").write_bytes(_digest_arguments(arguments))
         except BaseException:
             process.terminate()
@@ -111,18 +110,19 @@ class DetachedCluster:
 
         Raises: LocalServerError if the processes do not exit.
         """
+
+        def has_ended() -> bool:
+            """Return whether all locks are free. They are released one by one, and the next `up` needs the directory's."""
+            return not self.is_running() and not (has_launcher(cluster_directory) and is_process_running(pid))
+
         # The run directory may have been deleted. Linux still has the launcher's output then.
         log_path = next(filter(os.path.exists, (str(self.log_path), f"/proc/{pid}/fd/2", os.devnull)))
         with open(log_path, errors="replace") as log:  # Once the cluster has ended, any command may delete the file.
             earlier_output = log.read()
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGTERM)
-            deadline = time.monotonic() + 2 * STOP_TIMEOUT_S
-            # An exiting launcher releases its locks one by one, and the next `up` needs that of the cluster's directory.
-            while self.is_running() or (has_launcher(cluster_directory) and is_process_running(pid)):
-                if time.monotonic() > deadline:
-                    raise LocalServerError(f"The cluster's processes (launcher {pid}) have not exited. See {self.log_path}.")
-                time.sleep(_POLL_INTERVAL_S)
+            if not wait_until(has_ended, 2 * STOP_TIMEOUT_S, _POLL_INTERVAL_S):
+                raise LocalServerError(f"The cluster's processes (launcher {pid}) have not exited. See {self.log_path}.")
             output = log.read()
         self.remove()
         if STOPPED_LINE in earlier_output + output:

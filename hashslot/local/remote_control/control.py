@@ -1,32 +1,34 @@
-"""The launcher's side of its control channel, which `messages.py` defines. Performs I/O: stdin, stdout and files.
+"""A launcher that a program controls, with the further requests that tests need. Performs I/O: stdin, stdout and files.
 
 The cluster stops when stdin is closed, so it never outlives the controlling program. Ctrl-C reaches this process too
 but is ignored, because that program may still need the cluster during its own cleanup.
 """
 
-import json
-import os
-import select
 import shutil
 import signal
-import sys
 import time
-from collections.abc import Callable, Iterator
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
+from typing import Any
 
+from msgspec import to_builtins
+
+from hashslot.local.channels import PipeChannel
 from hashslot.local.errors import LaunchError, StartInterrupted
 from hashslot.local.interrupts import unblock_interrupts
-from hashslot.local.launching.children import LOG_FILE, format_node_command
+from hashslot.local.launching.children import LOG_FILE, ChildNode
 from hashslot.local.launching.launch_options import LaunchOptions
-from hashslot.local.launching.launcher import Launcher
+from hashslot.local.launching.launcher import Launcher, print_progress
 from hashslot.local.launching.node_options import may_restrict_default_user
+from hashslot.local.launching.other_servers import OtherServerLauncher
 from hashslot.local.launching.tls_setup import get_client_files, get_client_key_password
-from hashslot.local.remote_control.messages import LauncherCommand, LauncherReply, NodeHandle, encode_message
+from hashslot.local.remote_control.messages import ClusterDetails, LauncherCommand, NodeHandle
+from hashslot.local.supervisor import answer_request
 from hashslot.node.base.system_errors import ADDRESS_IN_USE
 
 _START_ATTEMPTS = 3
 """Another process may take a free port before the node binds it."""
-_POLL_INTERVAL_S = 0.5
 _BASELINE_RDB_FILE = "kept.rdb"
 
 
@@ -36,42 +38,36 @@ def main() -> None:
         if hasattr(signal, name):
             signal.signal(getattr(signal, name), signal.SIG_IGN)
     unblock_interrupts()
-    send_reply = _open_reply_channel()
-    requested = json.loads(sys.stdin.readline() or "null")
-    if requested is None:
-        return
-    try:
-        launcher = _start_cluster(LaunchOptions(**{"port": 0, **requested}, with_parent=True))
-    except LaunchError as error:
-        send_reply({"error": str(error)})
-        return
-    try:
-        send_reply(_describe_cluster(launcher))
-        for command in _read_commands(launcher):
-            try:
-                send_reply(execute_command(launcher, command))
-            except LaunchError as error:
-                send_reply({"error": str(error)})
-    except StartInterrupted, BrokenPipeError:
-        pass
-    finally:
-        launcher.shut_down()
+    channel = PipeChannel()
+    launchers: list[Launcher] = []
+
+    def launch(request: dict[str, Any]) -> dict[str, Any]:
+        """Carry out the first request."""
+        launchers.append(_start_cluster(LaunchOptions(**{"port": 0, **request["plan"]}, with_parent=True), channel))
+        return _describe_cluster(launchers[0])
+
+    channel.serve(None, partial(answer_request, launch))
+    for launcher in launchers:
+        try:
+            with suppress(StartInterrupted):
+                launcher.serve(partial(execute_command, launcher))
+        finally:
+            launcher.shut_down()
 
 
-def _start_cluster(options: LaunchOptions) -> Launcher:
+def _start_cluster(options: LaunchOptions, channel: PipeChannel) -> Launcher:
     """Start a cluster and return its launcher once it is usable. Retry if an automatically chosen port was taken.
 
     Raises: LaunchError if the cluster cannot be started.
     """
     for attempt in range(1, _START_ATTEMPTS + 1):
-        launcher = Launcher(options)
+        launcher = OtherServerLauncher(options) if options.program else Launcher(options)
+        launcher.channel = channel
         signal.signal(signal.SIGTERM, launcher.request_stop)
         try:
-            launcher.prepare()
-            launcher.start()
-            launcher.wait_until_usable(_print_progress)
+            launcher.launch()
             return launcher
-        except LaunchError as error:
+        except (LaunchError, OSError) as error:
             launcher.shut_down()
             if options.port or attempt == _START_ATTEMPTS or ADDRESS_IN_USE not in str(error):
                 raise
@@ -81,24 +77,10 @@ def _start_cluster(options: LaunchOptions) -> Launcher:
     raise AssertionError("unreachable")
 
 
-def _print_progress(text: str) -> None:
-    """Print a progress message to stderr. Stdout is reserved for the JSON replies."""
-    print(text, file=sys.stderr, flush=True)
-
-
-def _open_reply_channel() -> Callable[[object], None]:
-    """Return a function that writes a message to stdout.
-
-    All other output goes to stderr from now on, also that of nodes with `logfile ""`.
-    """
-    channel = os.fdopen(os.dup(sys.stdout.fileno()), "w")
-    os.dup2(sys.stderr.fileno(), sys.stdout.fileno())
-    return lambda message: print(encode_message(message), file=channel, flush=True)
-
-
-def _describe_cluster(launcher: Launcher, command: str = "") -> LauncherReply:
+def _describe_cluster(launcher: Launcher, command: str = "") -> dict[str, Any]:
     """Return the launcher's reply to a successful request: the cluster's nodes, files and login details."""
-    return LauncherReply(
+    details = ClusterDetails(
+        **launcher.describe_processes(),
         nodes=[
             NodeHandle(number, child.id, child.address.ip, child.address.port, child.pid, launcher.setup.get_zone(child))
             for number, child in enumerate(launcher.children)
@@ -116,63 +98,54 @@ def _describe_cluster(launcher: Launcher, command: str = "") -> LauncherReply:
         time_ms=time.time_ns() // 1_000_000,
         command=command,
     )
+    return dict(to_builtins(details))
 
 
-def _read_commands(launcher: Launcher) -> Iterator[LauncherCommand]:
-    """Yield each line of stdin, parsed as a JSON command, until stdin is closed or `launcher` should stop."""
-    while not launcher.should_stop:
-        if os.name == "posix" and not select.select([sys.stdin], [], [], _POLL_INTERVAL_S)[0]:
-            continue
-        line = sys.stdin.readline()
-        if not line:
-            return
-        yield LauncherCommand(**json.loads(line))
-
-
-def execute_command(launcher: Launcher, request: LauncherCommand) -> LauncherReply:
-    """Make `launcher` perform `request`, such as adding, killing or starting a node. Return the cluster's description.
+def execute_command(launcher: Launcher, message: dict[str, Any]) -> dict[str, Any]:
+    """Make `launcher` carry out the `LauncherCommand` in `message`, and return the cluster's `ClusterDetails`.
 
     Raises: LaunchError if the command is unknown or fails.
     """
-    do, child, command = request.do, launcher.children[request.node], ""
-    if do == "add":
-        command = format_node_command(launcher.setup.build_node_arguments(launcher.add_node(request.zone)))
-    elif do == "remove":
-        child.kill_and_wait()
-        child.is_removed = True
-    elif do == "kill":
-        child.kill_and_wait()
-    elif do == "start":
-        launcher.start_node(child, request.options)
-        command = format_node_command([*launcher.setup.build_node_arguments(child), *request.options])
-    elif do == "adopt":
-        child.pid = request.pid
-        child.process = None
-    elif do == "readdress":
-        launcher.assign_new_port(child)
-    elif do in ("stop", "continue"):
-        if os.name != "posix":
-            raise LaunchError("This system cannot suspend a process. Partition the node instead (partition).")
-        launcher.signal_node(child, signal.SIGSTOP if do == "stop" else signal.SIGCONT)
-    elif do == "status":
-        for member in launcher.children:
-            member.check_exited()
-    elif do == "keep":
-        for member in launcher.children:
-            _mirror_file(member.directory / launcher.setup.settings.dbfilename, member.directory / _BASELINE_RDB_FILE)
-    elif do == "renew":
-        if not request.only:
-            launcher.restore_initial_members()
-        renewed = [launcher.children[number] for number in request.only] or launcher.children
-        for member in renewed:
-            member.kill_and_wait()
-            _reset_node_directory(member.directory, launcher.setup.settings.dbfilename)
-        launcher.start_from_initial_topology(renewed, request.epoch)
-        if not request.only:
-            launcher.wait_until_usable(_print_progress)
-    else:
-        raise LaunchError(f"Unknown control command {do!r}.")
+    request, command = LauncherCommand(**message), ""
+    match request.do:
+        case "add":
+            command = launcher.format_start_command(launcher.add_node(request.zone))
+        case "start":
+            launcher.execute(message)
+            command = launcher.format_start_command(_find_child(launcher, request.node), request.options)
+        case "readdress":
+            launcher.assign_new_port(_find_child(launcher, request.node))
+        case "status":
+            for child in launcher.children:
+                child.check_exited()
+        case "keep":
+            for child in launcher.children:
+                _mirror_file(child.directory / launcher.setup.settings.dbfilename, child.directory / _BASELINE_RDB_FILE)
+        case "renew":
+            _renew_nodes(launcher, request)
+        case _:
+            launcher.execute(message)
     return _describe_cluster(launcher, command)
+
+
+def _find_child(launcher: Launcher, name: str) -> ChildNode:
+    """Return the node `name` of `launcher`. Raises: LaunchError if it has none."""
+    child = launcher.find_node(name)
+    assert isinstance(child, ChildNode)
+    return child
+
+
+def _renew_nodes(launcher: Launcher, request: LauncherCommand) -> None:
+    """Carry out the `request` "renew". Raises: LaunchError if a node does not start."""
+    if not request.only:
+        launcher.restore_initial_members()
+    renewed = [launcher.children[number] for number in request.only] or launcher.children
+    for child in renewed:
+        child.kill_and_wait()
+        _reset_node_directory(child.directory, launcher.setup.settings.dbfilename)
+    launcher.start_from_initial_topology(renewed, request.epoch)
+    if not request.only:
+        launcher.wait_until_usable(print_progress)
 
 
 def _reset_node_directory(directory: Path, rdb_file: str) -> None:

@@ -5,7 +5,6 @@ Unlike in the test API, failures are not announced to the other nodes: they dete
 """
 
 import asyncio
-import time
 from collections.abc import Mapping, Sequence
 from contextlib import closing
 from dataclasses import replace
@@ -16,13 +15,14 @@ from hashslot.client.asynchronous import AsyncConnection, AsyncConnectionPool, N
 from hashslot.client.defaults import AUTH_VARIABLES
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import Address, NodeReplyError, parse_info_fields
+from hashslot.client.waiting import Deadline, wait_until_async
 from hashslot.local.launching.children import SECRET_FILE
 from hashslot.local.launching.launch_options import LaunchOptions
 from hashslot.local.launching.node_options import format_arguments
 from hashslot.local.remote_control.fault_table import FAULTS, FaultOptions
 from hashslot.local.remote_control.faults import FaultReport, FaultRequest
-from hashslot.local.remote_control.launcher_process import LauncherProcess
-from hashslot.local.remote_control.messages import LauncherCommand, NodeHandle, NotStarted
+from hashslot.local.remote_control.launcher_client import LauncherClient
+from hashslot.local.remote_control.messages import NodeHandle, NotStarted
 from hashslot.local.remote_control.node_processes import NodeProcesses
 from hashslot.local.remote_control.server_programs import HASHSLOT, ServerProgram
 from hashslot.node.access.launcher_login import CONTROL_USER
@@ -36,8 +36,8 @@ _HASHSLOT_SETTINGS = {"enable-rehearse-command": "yes"}
 """Partitions can be injected."""
 
 
-class LocalCluster:
-    """A cluster of local processes, which stops when `close` is called or this process exits.
+class LocalCluster(NodeProcesses):
+    """A cluster of local processes, which stops when `aclose` is called or this process exits.
 
     Nodes are given by their IDs. A method that changes something returns the equivalent shell commands. It raises NotStarted
     if the launcher fails or has exited, and NoReplyError or NodeReplyError if a running node does.
@@ -50,26 +50,16 @@ class LocalCluster:
 
     def __init__(self, server: ServerProgram = HASHSLOT, access: ConnectOptions | None = None) -> None:
         """Create a handle for a local cluster of `server` that is not running yet. `access` has the clients' login."""
+        super().__init__()
         self.server = server
         self._access = access or ConnectOptions()
         self._connections = AsyncConnectionPool(self._access)
-        self._processes = NodeProcesses()
-        self._lock = asyncio.Lock()
+        self._changing = asyncio.Lock()
         """Held while nodes are changed or observed, so that neither can overtake the other."""
         self._reviving: set[str] = set()
         """The nodes that have been started or resumed, and still lack their faults and settings."""
-        self.faults = self._processes.faults
         self.members: dict[str, Address] = {}
         self.settings: dict[str, str] = {}
-
-    @property
-    def nodes(self) -> list[NodeHandle]:
-        """All nodes, oldest first, including those that are not running."""
-        return self._processes.nodes
-
-    def is_paused(self, node: NodeHandle) -> bool:
-        """Return whether `node` is suspended with SIGSTOP."""
-        return node.number in self._processes.paused
 
     async def start(
         self, count: int, replicas: int | None, port: int, settings: Mapping[str, str], zones: int | None = None
@@ -78,23 +68,24 @@ class LocalCluster:
 
         `replicas` is the number per primary (None for the default), `port` is the first node's port (0 for free ports),
         and `settings` are redis.conf settings for all nodes. Each shard is spread over `zones` availability zones.
-        Redis and Valkey always get free ports, and no zones.
+        Redis and Valkey always get free ports and no zones, and the caller must join them to a cluster.
 
         Raises: NotStarted if the nodes cannot be started.
         """
         own_settings = _HASHSLOT_SETTINGS if self.server.is_hashslot else {}
         options = format_arguments({**own_settings, **_DEFAULT_SETTINGS, **settings})
-        launcher = LauncherProcess(LaunchOptions(count, replicas, port, zones=zones, options=options), self.server.path)
-        self._processes.attach(launcher)
-        if secret := (await asyncio.to_thread(self._processes.start)).secret:  # Injected faults spare the launcher's login.
+        plan = LaunchOptions(count, replicas, port, zones=zones, options=options, program=self.server.path)
+        self.attach(LauncherClient.spawn())
+        details = await asyncio.to_thread(self.order, "launch", plan=plan)
+        if secret := details.secret:  # Injected faults spare the launcher's login.
             self._connections = AsyncConnectionPool(replace(self._access, user=CONTROL_USER, password=secret))
         self.members = {node.id: node.address for node in self.nodes}
         return self.nodes[0].address
 
-    async def close(self) -> None:
+    async def aclose(self) -> None:
         """Stop all nodes and wait for the launcher to exit. The launcher removes their files."""
         self._connections.close()
-        await asyncio.to_thread(self._processes.close)
+        await asyncio.to_thread(self.close)
 
     def find_node(self, node: str) -> NodeHandle | None:
         """Return the node with ID `node`, or None if it was not started here."""
@@ -103,10 +94,6 @@ class LocalCluster:
     def _list_handles(self, nodes: Sequence[str]) -> list[NodeHandle]:
         """Return those of `nodes` that were started here, in the same order."""
         return list(filter(None, map(self.find_node, nodes)))
-
-    async def _execute(self, command: LauncherCommand) -> str:
-        """Have the launcher execute `command`. Once begun, it finishes even if this call is cancelled."""
-        return (await asyncio.to_thread(self._processes.execute, command)).command
 
     def describe_faults(self) -> dict[str, Any]:
         """Return the members' faults as JSON data: the IDs of the "killed" and "paused" nodes, and the network faults."""
@@ -122,20 +109,20 @@ class LocalCluster:
     async def inject(self, name: str, nodes: Sequence[str], options: FaultOptions | None = None) -> list[str]:
         """Inject the fault `name` of `FAULTS` into `nodes`. A dead node gets no signal."""
         fault = FAULTS[name]
-        async with self._lock:
-            await self._execute(LauncherCommand("status"))
+        async with self._changing:
+            await asyncio.to_thread(self.refresh_nodes)
             handles = [node for node in self._list_handles(nodes) if node.pid or fault.record]
             if fault.record:
-                fault.inject(self._processes, handles, options)
+                fault.inject(self, handles, options)
                 return await self._update_running_nodes()
-            commands = await asyncio.to_thread(fault.inject, self._processes, handles)
+            commands = await asyncio.to_thread(fault.inject, self, handles)
         return commands + await self._revive(nodes) if fault.revives else commands
 
     async def heal(self) -> list[str]:
         """End all network faults, resume the paused members and restart the dead ones."""
-        async with self._lock:
+        async with self._changing:
             self.faults.heal()
-            await self._execute(LauncherCommand("status"))
+            await asyncio.to_thread(self.refresh_nodes)
             commands = await self._update_running_nodes()
         return commands + await self._revive(list(self.members))
 
@@ -145,14 +132,14 @@ class LocalCluster:
         It also waits for those that another call is reviving, so that all of `nodes` answer afterwards.
         """
         commands = []
-        async with self._lock:
+        async with self._changing:
             handles = self._list_handles(nodes)
             down = [node for node in handles if not node.pid or self.is_paused(node)]
             for node in down:
                 if node.pid:
-                    commands.append(await asyncio.to_thread(self._processes.resume, node))
+                    commands.append(await asyncio.to_thread(self.resume, node))
                 else:
-                    commands.append(await asyncio.to_thread(self._processes.restart, node, format_arguments(self.settings)))
+                    commands.append(await asyncio.to_thread(self.restart, node, format_arguments(self.settings)))
             self._reviving.update(node.id for node in down)
             awaited = [node for node in handles if node.id in self._reviving]
         try:
@@ -168,18 +155,18 @@ class LocalCluster:
 
     async def add_node(self, zone: str) -> tuple[NodeHandle, str]:
         """Start a node in `zone` that is not yet a member of the cluster. Return it and the shell command."""
-        async with self._lock:
-            command = await self._execute(LauncherCommand("add", zone=zone))
+        async with self._changing:
+            command = (await asyncio.to_thread(self.order, "add", zone=zone)).command
             added = self.nodes[-1]
         await self._update_starting_node(added)
         return added, f"{command} &"
 
     async def remove_node(self, node: str) -> list[str]:
         """End the process of `node`, which has left the cluster, unless it was started elsewhere."""
-        async with self._lock:
+        async with self._changing:
             handles = self._list_handles([node])
             for handle in handles:
-                await self._execute(LauncherCommand("remove", handle.number))
+                await asyncio.to_thread(self.order, "remove", handle)
         return [f"kill -9 {handle.pid}" for handle in handles if handle.pid]
 
     # Sending faults and settings to the nodes -------------------------------------------------------------------------
@@ -192,9 +179,9 @@ class LocalCluster:
 
     async def update_nodes(self, settings: Mapping[str, str] | None = None) -> list[str]:
         """Add `settings` to those of all nodes, and send each running member the faults and settings that it lacks."""
-        async with self._lock:
+        async with self._changing:
             self.settings.update(settings or {})
-            await self._execute(LauncherCommand("status"))
+            await asyncio.to_thread(self.refresh_nodes)
             return await self._update_running_nodes()
 
     async def _update_running_nodes(self) -> list[str]:
@@ -212,24 +199,29 @@ class LocalCluster:
 
     async def _update_starting_node(self, node: NodeHandle) -> list[str]:
         """Bring `node` up to date as soon as it responds, unless it is paused first."""
-        deadline_s = time.monotonic() + _START_TIMEOUT_S
-        while True:
+        commands: list[str] = []
+
+        async def try_update() -> bool:
+            """Update the node, and return whether the wait is over. Raises: NotStarted if the node has exited."""
             try:
-                async with self._lock:
-                    return await self._update_node(node.id, node.address)
+                async with self._changing:
+                    commands.extend(await self._update_node(node.id, node.address))
+                return True
             except (NoReplyError, NodeReplyError) as error:
                 is_starting = isinstance(error, NoReplyError) or str(error).startswith("LOADING")
-                if not is_starting or time.monotonic() > deadline_s:
+                if not is_starting or deadline.has_passed:
                     raise
-            await asyncio.sleep(0.05)
-            await asyncio.to_thread(self._processes.observe)
+            await asyncio.to_thread(self.observe_processes)
             if not any(each.pid for each in self._list_handles([node.id])):
                 raise NotStarted(
                     f"The node on port {node.address[1]} has exited while it started. If you have not killed it, "
                     "check that no other program uses its port."
                 )
-            if self.is_paused(node):
-                return []
+            return self.is_paused(node)
+
+        deadline = Deadline(_START_TIMEOUT_S)
+        await wait_until_async(try_update)
+        return commands
 
     def _build_requests(self, node: str) -> list[FaultRequest]:
         """Return the requests that give `node` the current settings and its faults."""
@@ -240,7 +232,7 @@ class LocalCluster:
         """Send `node`, which listens at `address`, the settings and faults that it lacks."""
         client = format_command("hashslot", "cli", "-p", address[1])
         if not self.faults.is_serving_clients(node):  # Only the launcher's login gets through.
-            secret_file = format_command(Path(self._processes.last_reply.directory, SECRET_FILE))
+            secret_file = format_command(Path(self.details.directory, SECRET_FILE))
             client = f"{AUTH_VARIABLES[0]}=$(cat {secret_file}) {client} --user {CONTROL_USER}"
         with self.faults.track_requests(node, self._build_requests(node)) as missing:
             for reply in await self._send(node, address, missing) if missing else ():
@@ -262,8 +254,8 @@ class LocalCluster:
 
         A killed node that another program has started is taken over. A setting changes once all running nodes agree on it.
         """
-        async with self._lock:
-            await asyncio.to_thread(self._processes.observe)
+        async with self._changing:
+            await asyncio.to_thread(self.observe_processes)
             skipped = self._reviving | {node.id for node in self.nodes if self.is_paused(node)}
             polls = {
                 node: self._observe_node(node, address) for node, address in self.members.items() if node not in skipped
@@ -285,7 +277,7 @@ class LocalCluster:
                 node_id, info = await self._send(node, address, [("CLUSTER", "MYID"), ("INFO", "server")])
                 if node_id != node.encode():
                     return None
-                await self._execute(LauncherCommand("adopt", handle.number, pid=int(parse_info_fields(info)["process_id"])))
+                await asyncio.to_thread(self.order, "adopt", handle, pid=int(parse_info_fields(info)["process_id"]))
             faults, pairs = await self._send(node, address, [("REHEARSE", "FAULTS"), ("CONFIG", "GET", *self.settings)])
         except NoReplyError:
             return None

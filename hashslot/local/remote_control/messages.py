@@ -1,45 +1,67 @@
-"""The messages between a launcher and the program that controls it. No I/O.
+"""The messages between a launcher and its clients, on either channel of `channels.py`. No I/O.
 
-Each is one line of JSON, and each request is answered with a `LauncherReply` or with {"error": "..."}:
+Each is one line of JSON. A `LauncherCommand`, such as {"do": "kill", "node": "127.0.0.1:7000"}, is answered with a
+`LauncherReply` or with {"error": "..."}. On a socket, an empty line precedes the reply.
 
-    {"nodes": 6, "replicas": 1, "options": ["--maxclients", "100"]}     the first request: `LaunchOptions`
-    {"do": "kill", "node": 0}                                           every later one: `LauncherCommand`
+The launcher of `hashslot up` outlives upgrades, so later versions must keep sending what it understands.
 """
 
-import json
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Literal
+from typing import Any, Literal
 
-from msgspec import Struct, to_builtins
+from msgspec import Struct
+
+from hashslot.local.errors import LaunchError
 
 LauncherAction = Literal[
-    "add", "remove", "kill", "start", "adopt", "readdress", "stop", "continue", "status", "keep", "renew"
-]
+    "status", "start", "restart", "ready", "kill", "remove", "stop", "continue", "adopt",
+    "launch", "add", "readdress", "keep", "renew",
+]  # fmt: skip
 
 
-class NotStarted(Exception):
+class NotStarted(LaunchError):
     """The servers could not be started, or are not running. The message gives the reason and a remedy."""
 
 
-class LauncherCommand(Struct, frozen=True):
-    """A request to apply `do` to the node with index `node`, or to the cluster.
+class LauncherCommand(Struct, frozen=True, omit_defaults=True):
+    """A request to apply `do` to the `node` with that `host:port`, or to the cluster.
 
-    The actions are "add" (in the availability `zone`), "remove" (kill it, and leave it out of replies), "kill", "start"
-    (with the additional arguments `options`), "stop" (SIGSTOP), "continue", "status" (notice nodes that have exited), "keep"
-    (copy every node's RDB file to kept.rdb) and "renew" (restart the initial nodes from those copies, and delete the added
-    ones; or, without waiting, restart `only` some, above the cluster's current `epoch`). "readdress" gives a killed
-    node a new client port, until all nodes are renewed. "adopt" notes that another program has started a killed node,
-    as the process `pid`.
+    Every launcher knows these actions (`NodeSupervisor.execute`):
+
+        status          Only reply.
+        start           Start the node unless it runs, with the additional arguments `options`.
+        restart         Start it again as soon as it has exited.
+        ready           Cancel that, and stop waiting for a node that was given a `program`.
+        kill, remove    Kill it. With "remove", also leave it out of replies.
+        stop, continue  Send it SIGSTOP or SIGCONT.
+        adopt           Note that another program has started the killed node, as the process `pid`.
+
+    With a `program`, which is a `NodeProgram`, the node may be new, and starts that way from then on. So the launcher need
+    not know its settings or its version. `log` is the path of its log, and `command` starts it in a shell. Such a launcher
+    keeps running without nodes until the node is "ready".
+
+    A launcher that a program controls also knows these (`control.py`):
+
+        launch          Start the cluster, with the `LaunchOptions` in `plan`. This is the first request.
+        add             Start one more node, in the availability `zone`.
+        readdress       Give the killed node a new client port, until all nodes are renewed.
+        keep            Copy every node's RDB file to kept.rdb.
+        renew           Restart the initial nodes from those copies, and delete the added ones. Or, without waiting,
+                        restart `only` those with these numbers, above the cluster's current `epoch`.
     """
 
     do: LauncherAction
-    node: int = 0
+    node: str = ""
     options: Sequence[str] = ()
+    program: tuple[list[str], dict[str, str]] | None = None
+    log: str = ""
+    command: str = ""
+    pid: int = 0
+    plan: Any = None
     zone: str = ""
     only: Sequence[int] = ()
     epoch: int = 0
-    pid: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +98,14 @@ class NodeHandle:
 
 
 class LauncherReply(Struct, frozen=True):
-    """The cluster after a request, and how to connect to it. `command` is the command line of an added or started node."""
+    """The launcher's `pid`, and the `pids` of its nodes by name after a request. That of a stopped node is 0."""
+
+    pid: int
+    pids: dict[str, int]
+
+
+class ClusterDetails(LauncherReply, frozen=True):
+    """The reply to a controlling program, which knows the cluster in no other way. `command` has added or started a node."""
 
     nodes: list[NodeHandle]
     logs: list[str]
@@ -90,8 +119,3 @@ class LauncherReply(Struct, frozen=True):
     has_elections: bool
     time_ms: int
     command: str
-
-
-def encode_message(message: object) -> str:
-    """Return `message` as JSON. Unlike msgspec, `json` can encode a password or path that is not valid UTF-8."""
-    return json.dumps(to_builtins(message))

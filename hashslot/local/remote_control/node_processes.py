@@ -7,10 +7,18 @@ import subprocess
 import threading
 from collections.abc import Sequence
 from pathlib import Path
+from typing import Any
 
+from hashslot.formats.host_port import HostPort
 from hashslot.local.remote_control.faults import InjectedFaults
-from hashslot.local.remote_control.launcher_process import LauncherChannel
-from hashslot.local.remote_control.messages import LauncherCommand, LauncherReply, NodeHandle, NotStarted
+from hashslot.local.remote_control.launcher_client import LauncherClient
+from hashslot.local.remote_control.messages import (
+    ClusterDetails,
+    LauncherAction,
+    LauncherCommand,
+    NodeHandle,
+    NotStarted,
+)
 
 
 class NodeProcesses:
@@ -23,16 +31,14 @@ class NodeProcesses:
         nodes: All nodes, oldest first, including those that are not running.
         paused: The numbers of the nodes that are suspended with SIGSTOP.
         faults: The faults that the nodes apply themselves. The caller sends them the requests.
-        last_reply: The launcher's latest description of the nodes. Set by `start`.
     """
-
-    last_reply: LauncherReply
 
     def __init__(self) -> None:
         """Create the object without a launcher; `attach` supplies it."""
-        self._launcher: LauncherChannel | None = None
+        self._launcher: LauncherClient | None = None
+        self._details: ClusterDetails | None = None
         self._lock = threading.RLock()
-        """Keeps the attributes in the order of the launcher's replies."""
+        """Keeps the requests apart, and the attributes in the order of the replies."""
         self.nodes: list[NodeHandle] = []
         self.paused: frozenset[int] = frozenset()
         self.faults = InjectedFaults()
@@ -42,13 +48,25 @@ class NodeProcesses:
         """Whether `attach` has been called, and `close` has not been called since."""
         return self._launcher is not None
 
-    def attach(self, launcher: LauncherChannel) -> None:
+    @property
+    def details(self) -> ClusterDetails:
+        """The launcher's latest reply. Raises: NotStarted if the nodes are not running."""
+        self.require_running()
+        assert self._details is not None
+        return self._details
+
+    @property
+    def running_nodes(self) -> list[NodeHandle]:
+        """The nodes that are neither killed nor paused."""
+        return [node for node in self.nodes if node.pid and not self.is_paused(node)]
+
+    def is_paused(self, node: NodeHandle) -> bool:
+        """Return whether `node` is suspended with SIGSTOP."""
+        return node.number in self.paused
+
+    def attach(self, launcher: LauncherClient) -> None:
         """Take control of `launcher`, which `close` ends."""
         self._launcher = launcher
-
-    def start(self) -> LauncherReply:
-        """Wait until the nodes of the launcher are usable, and return its description of them."""
-        return self._update(self._require_launcher().start())
 
     def close(self) -> None:
         """Stop all nodes and wait for the launcher to exit. The launcher removes their files."""
@@ -56,18 +74,25 @@ class NodeProcesses:
         if launcher is not None:
             launcher.close()
 
-    def execute(self, command: LauncherCommand) -> LauncherReply:
-        """Have the launcher execute `command`, update `nodes`, and return its reply."""
-        with self._lock:
-            return self._update(self._require_launcher().execute(command))
-
-    def _require_launcher(self) -> LauncherChannel:
-        """Return the launcher. Raises: NotStarted after `close`."""
+    def require_running(self) -> LauncherClient:
+        """Return the launcher. Raises: NotStarted before `attach` and after `close`."""
         if (launcher := self._launcher) is None:
-            raise NotStarted("The nodes have been stopped.")
+            raise NotStarted("The cluster or server is not running. Use it in a `with` statement, or call start().")
         return launcher
 
-    def _update(self, reply: LauncherReply) -> LauncherReply:
+    def order(self, action: LauncherAction, node: NodeHandle | None = None, **fields: Any) -> ClusterDetails:
+        """Have the launcher apply `action` to `node`, with the further `fields` of a `LauncherCommand`. Update `nodes`."""
+        with self._lock:
+            if node is not None:  # The handle may have an earlier port.
+                current = next((each for each in self.nodes if each.number == node.number), node)
+                fields["node"] = str(HostPort(*current.address))
+            return self._update(self.require_running().execute(LauncherCommand(action, **fields), ClusterDetails))
+
+    def refresh_nodes(self) -> None:
+        """Update `nodes`, so that a node that has exited by itself counts as killed."""
+        self.order("status")
+
+    def _update(self, reply: ClusterDetails) -> ClusterDetails:
         """Store the launcher's `reply` and its nodes, and return it. Drop what was known about processes that have ended."""
         pids = {node.pid for node in reply.nodes}
         for node in self.nodes:
@@ -75,37 +100,37 @@ class NodeProcesses:
                 self.paused -= {node.number}
                 self.faults.forget_requests(node.id)
                 self.faults.end_lag(node.id)  # It would keep the restarted node from syncing.
-        self.last_reply = reply
+        self._details = reply
         self.nodes = reply.nodes
         return reply
 
     def kill(self, node: NodeHandle) -> str:
         """Kill `node` with SIGKILL."""
-        self.execute(LauncherCommand("kill", node.number))
+        self.order("kill", node)
         return f"kill -9 {node.pid}"
 
     def pause(self, node: NodeHandle) -> str:
         """Suspend `node` with SIGSTOP."""
         with self._lock:
-            self.execute(LauncherCommand("stop", node.number))
+            self.order("stop", node)
             self.paused |= {node.number}
         return f"kill -STOP {node.pid}"
 
     def resume(self, node: NodeHandle) -> str:
         """Let the paused `node` continue. `faults.track_requests` then yields the changes that it has missed."""
         with self._lock:
-            self.execute(LauncherCommand("continue", node.number))
+            self.order("continue", node)
             self.paused -= {node.number}
         return f"kill -CONT {node.pid}"
 
     def restart(self, node: NodeHandle, options: Sequence[str] = ()) -> str:
         """Start the dead `node` with the further arguments `options`. `faults.track_requests` then yields all its faults."""
-        return f"{self.execute(LauncherCommand('start', node.number, options)).command} &"
+        return f"{self.order('start', node, options=options).command} &"
 
-    def observe(self) -> None:
+    def observe_processes(self) -> None:
         """Notice the nodes that have exited, and those that another program has suspended or resumed."""
         with self._lock:
-            self.execute(LauncherCommand("status"))
+            self.refresh_nodes()
             self.paused = frozenset(node.number for node in self.nodes if node.pid and _is_suspended(node.pid))
 
     def forget_faults(self) -> None:

@@ -11,8 +11,8 @@ from hashslot.client.blocking import BlockingConnectionPool
 from hashslot.client.replies import Request, parse_info_fields
 from hashslot.local.launching.launch_options import LaunchOptions
 from hashslot.local.launching.node_options import REHEARSE_SETTINGS, format_arguments
-from hashslot.local.remote_control.launcher_process import LauncherChannel, LauncherProcess
-from hashslot.local.remote_control.messages import LauncherCommand, LauncherReply, NodeHandle, NotStarted
+from hashslot.local.remote_control.launcher_client import LauncherClient
+from hashslot.local.remote_control.messages import NodeHandle, NotStarted
 from hashslot.local.remote_control.node_processes import NodeProcesses
 from hashslot.node.access.launcher_login import CONTROL_USER
 from hashslot.node.base.system_errors import ADDRESS_IN_USE
@@ -27,44 +27,39 @@ _PAUSE_S_MAX = 0.015
 """The pauses between polls. Shorter ones would take CPU time from the work that is awaited."""
 
 
-class NodeGroup:
+class NodeGroup(NodeProcesses):
     """A set of local nodes, with a privileged connection to each.
 
     Attributes:
-        processes: Kills, pauses, resumes and restarts the nodes.
-        faults: Their active faults.
         starts: How many times the whole set of nodes has been started. Existing connections are stale once this changes.
         needs_full_reset: Whether this object may have changed a node since the last reset. The nodes report their other
             clients.
     """
 
     def __init__(self, plan: Mapping[str, Any], settings: Mapping[str, str]) -> None:
-        """Store the `LaunchOptions` fields in `plan` and the nodes' `settings`; nothing runs until `launch`."""
+        """Store the `LaunchOptions` fields in `plan` and the nodes' `settings`; nothing runs until `start`."""
+        super().__init__()
         self._plan = plan
         self._settings = {**settings, **{name: value for name, value in REHEARSE_SETTINGS.items() if name not in settings}}
-        self.processes = NodeProcesses()
-        self.faults = self.processes.faults
         self.connections = BlockingConnectionPool("", CONTROL_USER.encode())
         self.starts = 0
         self.needs_full_reset = True
 
     # Lifecycle --------------------------------------------------------------------------------------------------------
 
-    def launch(self) -> LauncherProcess:
-        """Start a launcher for the configured nodes, and return it for `attach`."""
-        launcher = LauncherProcess(LaunchOptions(**self._plan, options=format_arguments(self._settings)))
-        with suppress(ImportError):
-            import redis  # noqa: F401  Overlaps with node startup, which takes twice as long as this import.
-        return launcher
-
-    def attach(self, launcher: LauncherChannel) -> None:
-        """Wait until the nodes of `launcher` are usable, and take control of them.
+    def start(self, running: LauncherClient | None = None) -> None:
+        """Start the configured nodes and wait until they are usable, or take control of those of the `running` launcher.
 
         Raises: NotStarted if they cannot be started.
         """
-        self.processes.attach(launcher)
+        self.attach(running or LauncherClient.spawn())
+        with suppress(ImportError):
+            import redis  # noqa: F401  Overlaps with the launcher's start, which takes twice as long as this import.
         try:
-            self.processes.start()
+            if running is None:
+                self.order("launch", plan=LaunchOptions(**self._plan, options=format_arguments(self._settings)))
+            else:
+                self.refresh_nodes()
         except NotStarted as error:
             if self._plan["port"] and "PYTEST_XDIST_WORKER" in os.environ and ADDRESS_IN_USE in str(error):
                 error.add_note("The workers of pytest-xdist cannot share a fixed port. Remove the port, or pytest's -n.")
@@ -79,41 +74,18 @@ class NodeGroup:
 
     def renew(self) -> None:
         """Restart all initial nodes from their kept files, and remove the nodes that were added."""
-        self.send_to_launcher(LauncherCommand("renew"))
+        self.order("renew")
         self.starts += 1
 
     def close(self) -> None:
         """Stop all nodes and remove their files."""
         self.connections.close()
-        self.processes.close()
-
-    def require_running(self) -> None:
-        """Check that the nodes have been started, and not closed.
-
-        Raises: NotStarted otherwise.
-        """
-        if not self.processes.is_attached:
-            raise NotStarted("The cluster or server is not running. Use it in a `with` statement, or call start().")
-
-    @property
-    def details(self) -> LauncherReply:
-        """The latest reply from the launcher process that runs the nodes. Raises: NotStarted if they are not running."""
-        self.require_running()
-        return self.processes.last_reply
+        super().close()
 
     @property
     def may_announce_client_addresses(self) -> bool:
         """Whether the settings, or a file that they include, may give clients other addresses than the nodes' own."""
         return any(name == "include" or name.startswith("cluster-announce-client-") for name in self._settings)
-
-    def send_to_launcher(self, command: LauncherCommand) -> None:
-        """Have the launcher execute `command`, and update `nodes`."""
-        self.require_running()
-        self.processes.execute(command)
-
-    def refresh_nodes(self) -> None:
-        """Update `nodes`, so that a node that has exited by itself counts as killed."""
-        self.send_to_launcher(LauncherCommand("status"))
 
     def read_system_ms(self) -> int:
         """Return the real Unix time in ms. It comes from the launcher, because a test may have mocked this process's."""
@@ -126,16 +98,6 @@ class NodeGroup:
         return RehearseDirectory(Path(self.details.directory) / DIRECTORY_NAME)
 
     # Nodes ------------------------------------------------------------------------------------------------------------
-
-    @property
-    def nodes(self) -> list[NodeHandle]:
-        """All nodes, oldest first, including those that are not running."""
-        return self.processes.nodes
-
-    @property
-    def running_nodes(self) -> list[NodeHandle]:
-        """The nodes that answer this object's commands: all that are neither killed nor paused."""
-        return [node for node in self.nodes if node.pid and node.number not in self.processes.paused]
 
     @property
     def reachable_nodes(self) -> list[NodeHandle]:
@@ -151,7 +113,7 @@ class NodeGroup:
         """Return "killed", "paused", "partitioned", "lagging", "slow" or "up": the first that applies."""
         if not any(member.pid for member in self.nodes if member.number == node.number):
             return "killed"
-        if node.number in self.processes.paused:
+        if self.is_paused(node):
             return "paused"
         return self.faults.describe_node(node.id)
 

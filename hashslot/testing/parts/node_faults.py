@@ -12,7 +12,7 @@ from functools import partial
 
 from hashslot.client.replies import NodeReplyError
 from hashslot.local.remote_control.fault_table import FAULTS, FaultOptions
-from hashslot.local.remote_control.messages import LauncherCommand, NodeHandle
+from hashslot.local.remote_control.messages import NodeHandle
 from hashslot.testing.parts.endpoint import StableEndpoint
 from hashslot.testing.parts.failover import FailoverPolicy
 from hashslot.testing.parts.group import NodeGroup, wait_until
@@ -58,7 +58,7 @@ class NodeFaults:
             self._isolate(nodes, keeps_clients=False, failover=failover)
             for node in nodes:
                 self._reporter.save_for_report(node)
-                FAULTS["pause"].inject(self._group.processes, [node])
+                FAULTS["pause"].inject(self._group, [node])
             self._on_nodes_lost(nodes, failover)
 
     def partition(self, which: NodeNames | None, *, failover: bool, clients: bool, vanish: bool) -> None:
@@ -91,7 +91,7 @@ class NodeFaults:
         self._history.record("lag", [replica for _, replica in pairs], note="" if seconds is None else f"by {seconds} s")
         for primary, replica in pairs:
             self._writes.catch_up(primary, [replica])
-            FAULTS["lag"].inject(self._group.processes, [replica], FaultOptions(delay_ms))
+            FAULTS["lag"].inject(self._group, [replica], FaultOptions(delay_ms))
         self._network.apply_conditions()
 
     def slow(self, which: NodeNames | None, seconds: float) -> None:
@@ -115,7 +115,7 @@ class NodeFaults:
         """
         nodes = self._topology.select_running_nodes(which)
         self._history.record(verb or name, nodes, note=note)
-        FAULTS[name].inject(self._group.processes, nodes, options)
+        FAULTS[name].inject(self._group, nodes, options)
         self._network.apply_conditions()
 
     def lose_writes(self, which: NodeName | None) -> None:
@@ -147,7 +147,7 @@ class NodeFaults:
 
         Replicas with injected lag are not awaited. With `save`, the nodes write their RDB files before they are killed.
         """
-        processes = self._group.processes
+        processes = self._group
         for node in nodes:
             if node.number in processes.paused:
                 processes.resume(node)  # It stays partitioned, and must save.
@@ -159,7 +159,7 @@ class NodeFaults:
     def end_processes(self, nodes: list[NodeHandle]) -> None:
         """Kill `nodes` at once, and forget their faults and connections."""
         for node in nodes:
-            FAULTS["kill"].inject(self._group.processes, [node])
+            FAULTS["kill"].inject(self._group, [node])
             self._group.faults.heal([node.id])
             self._group.connections.drop([node.address])
         self._endpoint.update()
@@ -195,7 +195,7 @@ class NodeFaults:
         separates = self._topology.has_elections and (failover or not keeps_clients)
         groups = [[node] for node in nodes] if separates else [nodes]
         for group in groups:
-            FAULTS["partition"].inject(self._group.processes, group, FaultOptions(clients=not keeps_clients))
+            FAULTS["partition"].inject(self._group, group, FaultOptions(clients=not keeps_clients))
         # These come first. Primaries that could still reach each other would remove their replicas from the in-sync sets.
         self._network.apply_partitions(nodes, clients=True)
         if self._topology.is_clustered:
@@ -233,7 +233,7 @@ class NodeFaults:
         self.shut_down(nodes, save=True)
         self._on_nodes_lost(nodes, failover=True)
         for node in nodes:
-            self._group.send_to_launcher(LauncherCommand("readdress", node.number))
+            self._group.order("readdress", node)
         self._recover(self._topology.select_nodes(nodes), [])
 
     def heal(self) -> None:
@@ -268,10 +268,10 @@ class NodeFaults:
         """Start the `killed` nodes, bring back the paused or partitioned ones in `isolated`, and wait until all serve."""
         for node in killed:
             self._group.connections.drop([node.address])
-            self._group.processes.restart(node, self._failover.build_restart_options(node))
+            self._group.restart(node, self._failover.build_restart_options(node))
         for node in isolated:
-            if node.number in self._group.processes.paused:
-                self._group.processes.resume(node)
+            if node.number in self._group.paused:
+                self._group.resume(node)
                 self._restorer.send_clock_and_faults(node)
         for node in killed:
             self._group.wait_until_loaded(node)

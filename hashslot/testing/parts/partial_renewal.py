@@ -7,7 +7,7 @@ shard that has changed. These primaries start with a higher epoch, so that their
 from hashslot.client.replies import parse_info_fields
 from hashslot.health.node_status import Layout
 from hashslot.local.remote_control.faults import NodeConditions
-from hashslot.local.remote_control.messages import LauncherCommand, NodeHandle
+from hashslot.local.remote_control.messages import NodeHandle
 from hashslot.testing.parts.cluster_topology import RENEWAL_TIMEOUT_S, ClusterTopology
 from hashslot.testing.parts.group import NodeGroup, wait_until
 
@@ -68,7 +68,7 @@ class PartialRenewal:
         self._demote_successors(kept)
         if others := [node for node in self._group.nodes if node not in kept]:
             self._group.connections.drop(node.address for node in others)
-            self._group.send_to_launcher(LauncherCommand("renew", only=[node.number for node in others], epoch=epoch))
+            self._group.order("renew", only=[node.number for node in others], epoch=epoch)
         restarted = [node for node in self._group.nodes if node not in kept]
         for node in restarted:
             self._group.wait_until_loaded(node)

@@ -79,7 +79,7 @@ class FailureReporter:
 
     def has_had_commands(self) -> bool:
         """Return whether a client has sent a command since the last reset."""
-        used_ports = self._group.shared_directory.list_used_ports() if self._group.processes.is_attached else ()
+        used_ports = self._group.shared_directory.list_used_ports() if self._group.is_attached else ()
         for node in self._group.running_nodes:
             if node.port in used_ports:
                 self.save_for_report(node)

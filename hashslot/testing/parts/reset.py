@@ -126,7 +126,7 @@ class Resetter:
         self._seeds.begin_generation()
         self._history.mark_restored()
         self._initial_pids = [node.pid for node in self._group.nodes]
-        self._group.processes.forget_faults()
+        self._group.forget_faults()
         self._writes.forget()
         self._reporter.start_recording(restarted)
 

@@ -6,7 +6,7 @@ from statistics import mode
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.local.remote_control.messages import LauncherCommand, NodeHandle
+from hashslot.local.remote_control.messages import NodeHandle
 from hashslot.testing.parts.cluster_topology import ClusterTopology
 from hashslot.testing.parts.group import NodeGroup
 from hashslot.testing.parts.history import FaultHistory
@@ -46,7 +46,7 @@ class ShardResizer:
         self._history.mark_disturbed()
         self._topology.mark_reshaped()
         for zone in zones:
-            self._group.send_to_launcher(LauncherCommand("add", zone=zone))
+            self._group.order("add", zone=zone)
             self._restorer.restore_volatile_state(self._group.nodes[-1])
         added = self._group.nodes[-size:]
         self._history.record("add a shard of", added, note=f"with {count} slots")
@@ -79,7 +79,7 @@ class ShardResizer:
             resizing.remove_nodes(remote, [NodeId(node.id) for node in leaving], checks_copies=False)
         self._node_faults.end_processes(leaving)
         for node in leaving:
-            self._group.send_to_launcher(LauncherCommand("remove", node.number))
+            self._group.order("remove", node)
         self._topology.wait_for_agreement()
         self._topology.wait_for_replicas()
         self._writes.checkpoint()

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from hashslot.client.replies import Request
-from hashslot.local.remote_control.messages import LauncherCommand, NodeHandle
+from hashslot.local.remote_control.messages import NodeHandle
 from hashslot.node.rehearse.rehearse_dir import CATALOG_RESTORED
 from hashslot.node.state.adjustable_clock import ClockState
 from hashslot.testing.parts.clock import ServerClock
@@ -51,7 +51,7 @@ class SeedState:
         """Make the current state the one that resets and renewals restore. `primaries` are the initial ones."""
         replies = self._group.execute(self._group.nodes, ["REHEARSE", "CHANGES", "NOKEYS"])
         self._group.execute(primaries, ["REHEARSE", "KEEP"], ["SAVE"])
-        self._group.send_to_launcher(LauncherCommand("keep"))
+        self._group.order("keep")
         is_followed = self._clock.state.is_followed
         self.kept_clock = ClockState(frozen_ms=max(1, round(self._clock.time() * 1000)), is_followed=is_followed)
         self.begin_generation()
@@ -106,7 +106,7 @@ class SeedState:
 
     def read_changes(self) -> SeedLayer | None:
         """Return the changes that a reset would undo, or None if a node does not answer."""
-        if not self._group.processes.is_attached:
+        if not self._group.is_attached:
             return None
         try:
             replies = self._group.execute(self._group.nodes, ["REHEARSE", "CHANGES"])

@@ -376,15 +376,3 @@ def test_scale_finishes_after_an_interruption_between_forgetting_a_node_and_rese
     run("scale", "--replicas", 0, "--yes")
     assert cluster.ports == [cluster.port]
     cluster.assert_complete()
-
-
-def test_launcher_ignores_an_order_that_others_could_have_written(cluster, tmp_path):
-    cluster.start("--nodes", 1)
-    program = [["/bin/touch", str(tmp_path / "ran")], {}]
-    (draft := tmp_path / "draft").write_text(
-        json.dumps({"action": "start", "name": "h:1", "log": "", "command": "", "program": program})
-    )
-    draft.chmod(0o666)
-    draft.rename(cluster.directory / "start.request")
-    until(lambda: "Ignoring" in run("logs"), "ignored")
-    assert not (tmp_path / "ran").exists()

@@ -11,13 +11,13 @@ import pytest
 from click.testing import CliRunner
 from redis.cluster import RedisCluster
 
+from hashslot.changes.live_cluster import LiveCluster
 from hashslot.cli.main import main
 from hashslot.cli.output import describe_persistence
 from hashslot.local.errors import LaunchError
 from hashslot.local.launching import relocation
 from hashslot.local.launching.cluster_setup import ClusterSetup
 from hashslot.local.launching.launch_options import LaunchOptions
-from hashslot.local.launching.start_requests import RunningLauncher
 from hashslot.local.records.run_directory import CLUSTER_LOCK_FILE, read_own_record, write_own_record
 from hashslot.node.base.files import acquire_lock
 from hashslot.node.runtime.configuration import read_config
@@ -139,7 +139,7 @@ def test_missing_node_starts_with_the_stored_options_and_not_with_those_of_an_in
     setup = ClusterSetup(LaunchOptions(directory=data))
     setup.load_running()
     setup.set_node_options(["--logfile", "missing/node.log"])
-    launcher, child = RunningLauncher(setup, follows_orders=True), setup.children[1]
+    launcher, child = LiveCluster(setup, None), setup.children[1]
     pid = launcher.send_order("restart", child)[child.name]
     os.kill(pid, signal.SIGTERM)
     until(lambda: not launcher.fetch_pids()[child.name] and "started again" in run("logs"), "failed to start")

@@ -12,9 +12,9 @@ import redis
 from click.testing import CliRunner
 from redis.cluster import RedisCluster
 
+from hashslot.changes.live_cluster import LiveCluster
 from hashslot.cli.main import main
 from hashslot.formats.aof_files import list_aof_files
-from hashslot.local.launching.start_requests import RunningLauncher
 from hashslot.local.records.run_directory import has_launcher
 from hashslot.node.replication.discarded import set_files_aside
 from hashslot.node.settings.config import Config
@@ -389,14 +389,14 @@ def test_interrupted_replacement_can_be_repeated(service):
 def test_cluster_whose_last_node_ends_during_the_command_is_started(service, monkeypatch):
     service.create("--nodes", 2)
     service.kill(0)
-    start_missing_nodes = RunningLauncher.start_missing_nodes
+    complete = LiveCluster.complete
 
     def start_after_collapse(*arguments):
         service.kill(1)
         until(lambda: not has_launcher(service.directory), "the launcher has exited")
-        return start_missing_nodes(*arguments)
+        return complete(*arguments)
 
-    monkeypatch.setattr(RunningLauncher, "start_missing_nodes", start_after_collapse)
+    monkeypatch.setattr(LiveCluster, "complete", start_after_collapse)
     assert "The cluster is ready" in service.up()
     assert service.count_keys() == len(KEYS)
 

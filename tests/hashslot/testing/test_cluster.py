@@ -17,7 +17,6 @@ import redis
 from redis.exceptions import MovedError
 
 from hashslot import Cluster, NotStarted, Server
-from hashslot.local.remote_control.messages import LauncherCommand
 from tests.support.processes.polling import until
 from tests.support.processes.ports import free_port
 from tests.support.processes.up import is_alive
@@ -244,7 +243,7 @@ def test_reset_restores_the_loaded_data(cluster: Cluster, client: Any) -> None:
         cluster.reset()
         client.delete("h", "n")
         cluster._parts.group.execute(cluster._parts.topology.get_initial_primaries(), ["REHEARSE", "KEEP"], ["SAVE"])
-        cluster._parts.group.send_to_launcher(LauncherCommand("keep"))
+        cluster._parts.group.order("keep")
 
 
 # Other configurations, and shutdown -----------------------------------------------------------------------------------
@@ -289,7 +288,7 @@ def test_launcher_that_loses_the_race_for_a_port_names_the_conflict(monkeypatch:
         "from hashslot.local.remote_control.control import main; main()"
     )
     with Server(port=free_port()) as winner:
-        monkeypatch.setattr("hashslot.local.remote_control.launcher_process.PYTHON_ARGS", ("-c", unchecked))
+        monkeypatch.setattr("hashslot.local.remote_control.launcher_client.PYTHON_ARGS", ("-c", unchecked))
         monkeypatch.setenv("PYTEST_XDIST_WORKER", "gw1")
         with pytest.raises(NotStarted, match=rf"(?s){winner.port}.*Address already in use.*cannot share a fixed port"):
             Server(port=winner.port).start()
@@ -361,10 +360,10 @@ def test_nodes_and_files_are_removed_when_the_program_is_killed(tmp_path: Path, 
     program = f"""
         import sys, time
         from hashslot import Cluster
-        from hashslot.local.remote_control import launcher_process
+        from hashslot.local.remote_control import launcher_client
 
         if not {forks}:
-            launcher_process.PYTHON_ARGS = ("-c", {WITHOUT_FORK!r})
+            launcher_client.PYTHON_ARGS = ("-c", {WITHOUT_FORK!r})
         with Cluster(nodes=2) as cluster:
             cluster.get_client().set("a", 1)
             print(*(one.pid for one in cluster.nodes), flush=True)

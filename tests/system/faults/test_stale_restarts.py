@@ -1,15 +1,12 @@
 """Real nodes that restart with an outdated file wait for the node with the newer data."""
 
-import contextlib
 from pathlib import Path
 
 import pytest
 import redis
 
-from hashslot.local.launching.launch_options import LaunchOptions
-from hashslot.local.remote_control.launcher_process import LauncherProcess
-from hashslot.local.remote_control.messages import LauncherCommand
 from tests.support.processes.cluster import ProcessCluster, tag_of
+from tests.support.processes.launched import launch
 from tests.support.processes.polling import until
 
 pytestmark = pytest.mark.real
@@ -27,25 +24,25 @@ def fetch_first_slot_owner(client):
 @pytest.mark.parametrize(("stale", "owner"), [(REPLICA, PRIMARY), (PRIMARY, REPLICA)], ids=["replica", "former primary"])
 def test_writes_survive_when_the_node_with_older_data_restarts_first(stale, owner):
     options = ["--cluster-node-timeout", "1000", "--appendonly", "yes"]
-    with contextlib.closing(LauncherProcess(LaunchOptions(nodes=6, options=options))) as launcher:
-        nodes = launcher.start().nodes
+    with launch(nodes=6, options=options) as launcher:
+        nodes = launcher.nodes
         clients = [redis.Redis(port=node.port, socket_timeout=5, retry=None) for node in nodes]
         assert clients[PRIMARY].set(KEY, "old") and clients[PRIMARY].wait(1, 5000) == 1
         log = Path(clients[stale].config_get("dir")["dir"], "node.log")
         until(lambda: not clients[REPLICA].info("persistence")["aof_rewrite_in_progress"], "done with its AOF rewrite")
 
-        launcher.execute(LauncherCommand("kill", stale))
+        launcher.order("kill", nodes[stale])
         until(lambda: clients[owner].set(KEY, "new"), "served by the remaining node")
         owner_id = nodes[owner].id
         until(
             lambda: all(fetch_first_slot_owner(clients[voter]) == owner_id for voter in OTHER_PRIMARIES),
             "known as the owner",
         )
-        launcher.execute(LauncherCommand("kill", owner))
-        launcher.execute(LauncherCommand("start", stale))
+        launcher.order("kill", nodes[owner])
+        launcher.order("start", nodes[stale])
         until(lambda: f"has not synced with its primary {owner_id}" in log.read_text(), "waiting for the owner")
 
-        launcher.execute(LauncherCommand("start", owner))
+        launcher.order("start", nodes[owner])
         assert until(lambda: clients[owner].mget(KEY), "served by the owner again") == [b"new"]
         until(lambda: clients[stale].readonly() and clients[stale].get(KEY) == b"new", "copied to the stale node")
 

@@ -8,10 +8,10 @@ from unittest.mock import patch
 
 import pytest
 
+from hashslot.changes.live_cluster import LiveCluster
 from hashslot.local.errors import LaunchError
 from hashslot.local.launching.launch_options import LaunchOptions
 from hashslot.local.launching.launcher import Launcher
-from hashslot.local.launching.start_requests import RunningLauncher
 from tests.support.processes.polling import until
 
 
@@ -66,8 +66,8 @@ def test_second_command_learns_of_the_refusal_and_does_not_cancel_a_restart(laun
     launcher.finish_start()
     launcher.children[0].restart_at = 1.0
     with refusing_processes(uses_fork=True), ThreadPoolExecutor() as pool:
-        command = pool.submit(RunningLauncher(launcher.setup).start_missing_nodes, print)
-        until(launcher._serve_start_request, "a refused request")
-        with pytest.raises(LaunchError, match="refused a new process"):
+        command = pool.submit(LiveCluster(launcher.setup, None, sends_programs=False).complete, print)
+        until(lambda: launcher.wait(0, launcher.execute_aloud) or command.done(), "a refused request")
+        with pytest.raises(LaunchError, match="Resource temporarily unavailable"):
             command.result()
     assert "started again" in launcher.poll_nodes()[0]

@@ -8,18 +8,26 @@ import subprocess
 import sys
 from contextlib import closing
 
+import psutil
 import pytest
 
 from hashslot.client.asynchronous import AsyncConnection
 from hashslot.client.options import ConnectOptions
 from hashslot.local.launching.launch_options import LaunchOptions
 from hashslot.local.remote_control.fault_table import FaultOptions
-from hashslot.local.remote_control.launcher_process import LauncherProcess
+from hashslot.local.remote_control.launcher_client import LauncherClient
 from hashslot.local.remote_control.local_cluster import LocalCluster
-from hashslot.local.remote_control.messages import LauncherCommand, NotStarted
+from hashslot.local.remote_control.messages import LauncherCommand, LauncherReply, NotStarted
+from tests.support.processes.launched import launch
 from tests.support.processes.ports import find_free_port_range
+from tests.support.tools import INSTALL, find, skip_or_fail
 
 pytestmark = pytest.mark.real
+
+
+@pytest.fixture
+def valkey():
+    return str(find("valkey") or skip_or_fail(INSTALL["valkey"]))
 
 
 @pytest.mark.skipif(os.name != "posix", reason="needs SIGSTOP")
@@ -37,7 +45,7 @@ def test_cancelled_command_does_not_leave_its_reply_for_the_next():
             await cluster.inject("restart", nodes)
             assert await cluster.inject("pause", nodes) == [f"kill -STOP {cluster.nodes[0].pid}"]
         finally:
-            await cluster.close()
+            await cluster.aclose()
         with pytest.raises(ProcessLookupError):
             os.kill(cluster.nodes[0].pid, 0)
 
@@ -55,7 +63,7 @@ def test_connection_serves_its_first_request_after_a_restart():
                 assert not connection.is_open
                 assert await connection.execute([("ECHO", "again")], 30) == b"again"
         finally:
-            await cluster.close()
+            await cluster.aclose()
 
     asyncio.run(run())
 
@@ -75,7 +83,7 @@ def test_each_of_two_simultaneous_heals_returns_once_the_node_answers():
             await cluster.inject("kill", list(cluster.members))
             assert await asyncio.gather(heal_and_ping(address), heal_and_ping(address)) == [b"again"] * 2
         finally:
-            await cluster.close()
+            await cluster.aclose()
 
     asyncio.run(run())
 
@@ -93,7 +101,7 @@ def test_heal_says_that_a_node_has_exited_because_its_port_is_taken():
             await cluster.heal()
             assert cluster.describe_faults()["killed"] == []
         finally:
-            await cluster.close()
+            await cluster.aclose()
 
     asyncio.run(run())
 
@@ -124,32 +132,49 @@ def test_printed_commands_work_in_a_shell_and_are_observed():
             await run_in_shell([f"kill -STOP {pid}"], paused=nodes)
             assert await cluster.heal() == [f"kill -CONT {pid}"]
         finally:
-            await cluster.close()
+            await cluster.aclose()
 
     asyncio.run(run())
 
 
 def test_added_node_skips_a_port_whose_bus_port_is_in_use():
     port = find_free_port_range(3)
-    with closing(LauncherProcess(LaunchOptions(nodes=1, port=port))) as launcher:
-        launcher.start()
-        with socket.create_server(("127.0.0.1", port + 10_001)):
-            assert launcher.execute(LauncherCommand("add")).nodes[-1].port == port + 2
+    with launch(nodes=1, port=port) as processes, socket.create_server(("127.0.0.1", port + 10_001)):
+        assert processes.order("add").nodes[-1].port == port + 2
 
 
 def test_launcher_takes_a_password_that_is_not_utf_8_and_survives_an_unknown_command():
-    with closing(LauncherProcess(LaunchOptions(nodes=1, options=["--requirepass", "\udcff"]))) as launcher:
-        started = launcher.start()
-        assert started.password == "\udcff"
+    with launch(nodes=1, options=["--requirepass", "\udcff"]) as processes:
+        assert processes.details.password == "\udcff"
+        (started,) = processes.nodes
         with pytest.raises(NotStarted, match="Unknown control command"):
-            launcher.execute(LauncherCommand("explode", 0))
-        (killed,) = launcher.execute(LauncherCommand("kill", 0)).nodes
-        assert (killed.id, killed.port, killed.pid) == (started.nodes[0].id, started.nodes[0].port, 0)
+            processes.order("explode", started)
+        (killed,) = processes.order("kill", started).nodes
+        assert (killed.id, killed.port, killed.pid) == (started.id, started.port, 0)
 
 
 @pytest.mark.skipif(os.name != "posix", reason="needs a signal mask")
-@pytest.mark.parametrize("program", ["", "valkey-server"])
-def test_launcher_survives_ctrl_c_before_its_imports(program):
-    with closing(LauncherProcess(LaunchOptions(), program)) as launcher:
-        launcher._process.send_signal(signal.SIGINT)
-    assert launcher._process.returncode == 0
+def test_launcher_survives_ctrl_c_before_its_imports():
+    others = set(psutil.Process().children())
+    with closing(LauncherClient.spawn()) as launcher:
+        (process,) = set(psutil.Process().children()) - others
+        process.send_signal(signal.SIGINT)
+        assert launcher.execute(LauncherCommand("launch", plan=LaunchOptions(nodes=1)), LauncherReply).pid == process.pid
+
+
+def test_other_server_is_killed_and_started_by_the_same_requests(valkey):
+    with launch(nodes=2, program=valkey) as processes:
+        first, second = processes.nodes
+        processes.kill(first)
+        assert "valkey-server" in processes.restart(first)
+        pids = [node.pid for node in processes.nodes]
+        assert pids[0] not in (0, first.pid) and pids[1] == second.pid and first.id != second.id
+    assert not any(map(psutil.pid_exists, pids))
+
+
+def test_other_server_explains_a_setting_that_it_rejects(valkey):
+    with (
+        pytest.raises(NotStarted, match=r"did not start: .*no-such"),
+        launch(program=valkey, options=["--no-such", "1"]),
+    ):
+        pass
