@@ -60,7 +60,7 @@ def test_cluster_is_restarted_without_an_outage_and_then_scaled(cluster):
 
 
 def test_cluster_is_inspected_and_completed(cluster):
-    assert json.loads(run("status", "--json"))[0]["health"] == "healthy"
+    assert json.loads(run("status", "--json", "-a", "secret"))[0]["health"] == "healthy"
     assert "Ready to accept" in run("logs", "--tail", 100)
     assert "already running" in run("up", "--detach", "--dir", cluster.directory)
     cluster.kill(cluster.port + 1)
