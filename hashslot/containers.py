@@ -11,8 +11,8 @@ container is running, so it is set with CONFIG SET after the start.
 
 import os
 import socket
-import time
 from collections.abc import Mapping
+from contextlib import closing
 from typing import Any, Self
 
 from docker.errors import APIError, ImageNotFound
@@ -20,6 +20,10 @@ from testcontainers.core.container import DockerContainer
 from testcontainers.core.network import Network
 
 from hashslot.client.blocking import BlockingConnectionPool
+from hashslot.client.waiting import poll
+from hashslot.formats.host_port import HostPort
+from hashslot.health.observed import OBSERVATION_REQUESTS, observe_node
+from hashslot.health.readiness import explain_not_ready
 from hashslot.local.launching.node_options import SYNC_SETTINGS, format_arguments
 from hashslot.local.remote_control.messages import NotStarted
 from hashslot.node.base.tool_connections import ADMIN_NAME
@@ -208,17 +212,15 @@ class HashslotClusterContainer(ClusterEndpoint, DockerContainer):
 
         Raises: NotStarted, with the end of the container logs, on timeout or if a container exits.
         """
-        connections = BlockingConnectionPool(self.password, ADMIN_NAME)
-        deadline = time.monotonic() + _START_TIMEOUT_S
-        try:
-            while problem := self._announce_and_check(connections):
-                if time.monotonic() > deadline or any(container.status == "exited" for container in self.containers):
-                    raise NotStarted(f"{problem}\n{self._read_log_tails()}")
-                time.sleep(0.05)
+        with closing(BlockingConnectionPool(self.password, ADMIN_NAME)) as connections:
+            for _ in poll(_START_TIMEOUT_S):
+                if not (problem := self._announce_and_check(connections)):
+                    return
                 for container in self.containers:
                     container.reload()
-        finally:
-            connections.close()
+                if any(container.status == "exited" for container in self.containers):
+                    break
+        raise NotStarted(f"{problem}\n{self._read_log_tails()}")
 
     def _announce_and_check(self, connections: BlockingConnectionPool) -> str:
         """Make each node announce its Docker-published address (CONFIG SET), then check the cluster once.
@@ -232,15 +234,15 @@ class HashslotClusterContainer(ClusterEndpoint, DockerContainer):
                 announced = {"cluster-announce-client-ipv4": host, "cluster-announce-client-port": port}
                 connections.execute([(host, port)], *(["CONFIG", "SET", *pair] for pair in announced.items()))  # As in 6.2.
             connections.execute(control, ["REHEARSE", "KEEP"])  # The addresses must survive resets and restarts.
-            replies = connections.execute(self.addresses, ["CLUSTER", "SLOTS"], ["CLUSTER", "INFO"])
+            replies = connections.execute(self.addresses, ["CLUSTER", "SLOTS"], *OBSERVATION_REQUESTS)
         except OSError as error:
             return f"A node is not responding ({error})"
-        for slots, state in replies:
+        for address, (slots, *observation) in zip(self.addresses, replies, strict=True):
             advertised = {(node[0].decode(), node[1]) for _first, _last, *nodes in slots for node in nodes}
             if advertised != set(self.addresses):
                 return f"A node announces {sorted(advertised)}, but the published addresses are {self.addresses}"
-            if b"cluster_state:ok" not in state:
-                return "A node reports that the cluster is down"
+            if problem := explain_not_ready(observe_node(HostPort(*address), observation)):
+                return problem
         return ""
 
     def _read_log_tails(self) -> str:

@@ -8,7 +8,7 @@ import copy
 import os
 import shutil
 from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -128,9 +128,8 @@ class LiveCluster:
 
     def _is_starting(self, child: ChildNode) -> bool:
         """Return whether the running `child` does not answer yet, or is loading its data."""
-        with closing(self.setup.open_probe(child.address)) as probe:
-            status = probe.fetch_status()
-        return not status.get("nodes") or status.get("loading") == "1"
+        node = self.setup.observe(child.address)
+        return not node.is_clustered or node.is_loading
 
     def store_options(self) -> None:
         """Write the present options to cluster.json, and have the launcher use them for any node that it starts again."""
@@ -228,10 +227,7 @@ class LiveCluster:
     def publish_nodes(self) -> None:
         """Update the nodes and TLS files that `hashslot status`, `logs` and a repeated `up --detach` use."""
         self.launcher.fetch_pids()
-        statuses = {}
-        for child in self.setup.children:
-            with closing(self.setup.open_probe(child.address)) as probe:
-                statuses[child.name] = {"role": "master"} | probe.fetch_status()
+        statuses = {child.name: self.setup.observe(child.address) for child in self.setup.children}
         description = describe_cluster(self.setup, statuses, None)
         record = build_cluster_record(self.setup, description)
         update_record(self.setup.directory, {"nodes": record["nodes"], "tls": record["tls"]})

@@ -4,7 +4,6 @@ The stored login and certificates may not work: a password has been changed with
 switch was killed half way. `hashslot restart` repairs those faults, so it also tries the new ones, on each node separately.
 """
 
-import time
 from collections.abc import Iterator, Sequence
 from contextlib import closing
 
@@ -16,6 +15,7 @@ from hashslot.changes.live_cluster import LiveCluster, get_host_port
 from hashslot.changes.logins import Login, UserRules, format_rules, parse_rules
 from hashslot.client.options import ConnectOptions, TlsOptions
 from hashslot.client.replies import parse_info_fields
+from hashslot.client.waiting import Deadline, poll
 from hashslot.local.launching import protection
 from hashslot.local.launching.children import ChildNode
 from hashslot.local.launching.readiness import require_admission
@@ -23,8 +23,6 @@ from hashslot.local.launching.startup import READY_TIMEOUT_S
 from hashslot.node.access.launcher_login import CONTROL_USER
 from hashslot.node.settings.config import Config
 from hashslot.node.settings.setting_types import to_text
-
-_POLL_S = 0.1
 
 
 class NodeAccess(Struct, frozen=True):
@@ -49,15 +47,15 @@ def survey_access(cluster: LiveCluster, logins: Sequence[Login], tls: Sequence[T
     candidates = [ConnectOptions(*login, tls=options) for options in tls for login in dict.fromkeys(logins)]
     cluster.launcher.fetch_pids()
     for child in cluster.setup.children:
-        deadline = time.monotonic() + READY_TIMEOUT_S
-        while child.pid and not child.check_exited():
+        deadline = Deadline(READY_TIMEOUT_S)
+        for _ in poll():
             try:
-                yield _try_candidates(cluster, child, candidates)
+                if child.pid and not child.check_exited():
+                    yield _try_candidates(cluster, child, candidates)
                 break
             except NodeUnreachable as error:  # An interrupted restart may have just stopped it.
-                if not error.may_be_starting or time.monotonic() > deadline:
+                if not error.may_be_starting or deadline.has_passed:
                     raise
-                time.sleep(_POLL_S)
 
 
 def _try_candidates(cluster: LiveCluster, child: ChildNode, candidates: Sequence[ConnectOptions]) -> NodeAccess:
@@ -68,8 +66,7 @@ def _try_candidates(cluster: LiveCluster, child: ChildNode, candidates: Sequence
             return _fetch_access(child, options)
         except AdminError as error:
             failures.append(error)
-    with closing(cluster.setup.open_probe(child.address)) as probe:
-        require_admission(child.name, probe.fetch_status())
+    require_admission(cluster.setup.observe(child.address))
     raise failures[0]
 
 

@@ -11,7 +11,7 @@ from hashslot.client.options import TlsOptions
 from hashslot.local.errors import LaunchError
 from hashslot.local.launching.children import ChildNode
 from hashslot.local.launching.tls_setup import build_client_options
-from hashslot.local.probe import describe_tls_rejection
+from hashslot.local.observer import describe_tls_rejection
 from hashslot.node.net.transport.tls import TlsError, create_tls_contexts, handshake_in_memory
 from hashslot.node.settings.config import Config
 

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from hashslot.cluster.slots import format_range
 from hashslot.formats.addresses import REDIS_PY_ARGUMENTS
 from hashslot.formats.printing import echo
 from hashslot.formats.tables import format_table
@@ -17,6 +18,7 @@ from hashslot.node.runtime.configuration import read_config
 from hashslot.node.text.terminal import format_command
 
 if TYPE_CHECKING:
+    from hashslot.health.observed import ObservedNode
     from hashslot.local.launching.children import ChildNode
     from hashslot.local.launching.cluster_setup import ClusterSetup
     from hashslot.node.settings.config import Config
@@ -24,19 +26,18 @@ if TYPE_CHECKING:
 _COLUMNS = ("node", "role", "slots", "follows", "pid", "id")
 
 
-def print_nodes_table(children: Sequence[ChildNode], statuses: dict[str, dict[str, str]]) -> None:
-    """Print one table row per node. `statuses` holds the CLUSTER INFO and INFO replication fields by node name."""
+def print_nodes_table(children: Sequence[ChildNode], statuses: dict[str, ObservedNode]) -> None:
+    """Print one table row per node. `statuses` holds the nodes' states by name."""
     rows = []
     for child in children:
-        status = statuses[child.name]
-        role = "primary" if status["role"] == "master" else "replica"
-        primary = "" if role == "primary" else f"{status['master_host']}:{status['master_port']}"
-        rows.append((child.name, role, status.get("slots", ""), primary, str(child.pid), child.id[:8]))
+        node = statuses[child.name]
+        role, slots = "primary" if node.is_primary else "replica", " ".join(map(format_range, node.entry.slots))
+        rows.append((child.name, role, slots, node.primary_address, str(child.pid), child.id[:8]))
     echo(format_table(_COLUMNS, rows))
 
 
 def print_connect_hints(
-    setup: ClusterSetup, statuses: dict[str, dict[str, str]], control: Address | None, health: str, reason: str
+    setup: ClusterSetup, statuses: dict[str, ObservedNode], control: Address | None, health: str, reason: str
 ) -> None:
     """Print the `health` with its `reason`, how to connect, where the `control` port is, and which data is kept.
 
@@ -66,9 +67,9 @@ def print_connect_hints(
         config = read_config(setup.build_node_arguments(setup.children[0]))
         echo(describe_persistence(config, setup.directory))
         if config.appendonly and not any(child.is_left_running for child in setup.children):  # Those keep their settings.
-            is_active = all(status.get("sync_state") == "active" for status in statuses.values() if status["slots"])
+            is_active = all(node.sync_state == "active" for node in statuses.values() if node.entry.slots)
             echo(describe_promise(config, is_active=is_active))
-        if sum(bool(status["slots"]) for status in statuses.values()) < 3 and setup.manifest.replicas:
+        if sum(bool(node.entry.slots) for node in statuses.values()) < 3 and setup.manifest.replicas:
             echo("Note: a replica replaces a failed primary by itself only with --shards 3 or more.")
     else:
         echo("Data is deleted on exit." + (" Use --dir to keep it." if setup.is_clustered else ""))

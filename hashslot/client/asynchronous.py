@@ -13,6 +13,7 @@ from hashslot.client.replies import (
     Request,
     build_login,
     encode_requests,
+    explain_password_error,
     is_connection_refusal,
 )
 from hashslot.node.base.tool_connections import SET_ADMIN_NAME
@@ -79,7 +80,7 @@ class AsyncConnection:
                     return await self._exchange(requests)
             except OSError as error:
                 self.close()
-                cause = explain_tls_error(error) or str(error) or "no reply"
+                cause = explain_password_error(str(error)) or explain_tls_error(error) or str(error) or "no reply"
                 raise error_class(f"{self.address[0]}:{self.address[1]}: {cause}") from None
             except BaseException:
                 self.close()  # Otherwise the next caller would read the outstanding replies.

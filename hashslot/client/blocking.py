@@ -82,7 +82,7 @@ class BlockingConnection:
         Raises: OSError if the connection fails.
         """
         self._socket.sendall(encode(requests))
-        return self._read_replies(len(requests))
+        return self.read_replies(len(requests))
 
     def send(self, requests: Iterable[Request]) -> None:
         """Send `requests` as a pipeline without waiting for replies.
@@ -96,10 +96,8 @@ class BlockingConnection:
 
         Raises: NodeReplyError, after reading them all, if one is an error; any other OSError if the connection fails.
         """
-        replies = self._read_replies(count)
-        for reply in replies:
-            if isinstance(reply, NodeReplyError):
-                raise reply
+        replies = self.read_replies(count)
+        _raise_first_error(replies)
         return replies
 
     def receive_pushed(self, timeout_s: float) -> list[Any]:
@@ -128,7 +126,7 @@ class BlockingConnection:
             return data
         raise ConnectionAbortedError("the node has closed the connection")
 
-    def _read_replies(self, count: int) -> list[Any]:
+    def read_replies(self, count: int) -> list[Any]:
         """Read and return the next `count` replies, including errors.
 
         Raises: NodeReplyError if the node has refused the connection with one error, as at `maxclients`, and closed it.
@@ -152,6 +150,13 @@ class BlockingConnection:
         self._socket.close()
 
 
+def _raise_first_error(replies: Iterable[object]) -> None:
+    """Raise the first `NodeReplyError` among `replies`, if there is one."""
+    for reply in replies:
+        if isinstance(reply, NodeReplyError):
+            raise reply
+
+
 def _open_socket(host: str, port: int, timeout_s: float) -> socket.socket:
     """Return a socket that is connected to `host`:`port`."""
     # As text, even an IP address would load the IDNA codec, which takes longer than a local connection.
@@ -173,14 +178,14 @@ class BlockingConnectionPool:
         self._connections: dict[Address, BlockingConnection] = {}
         self._lock = threading.RLock()
 
-    def execute(self, addresses: Iterable[Address], *requests: Request) -> list[list[Any]]:
+    def execute(self, addresses: Iterable[Address], *requests: Request, keeps_errors: bool = False) -> list[list[Any]]:
         """Send `requests` to all `addresses`, so that the nodes work in parallel, and return one list of replies per node.
 
-        Raises: OSError if a connection fails or a reply is an error. The next call reconnects.
+        Raises: OSError if a connection fails or, unless `keeps_errors`, a reply is an error. The next call reconnects.
         """
-        return self.execute_each(dict.fromkeys(addresses, requests))
+        return self.execute_each(dict.fromkeys(addresses, requests), keeps_errors=keeps_errors)
 
-    def execute_each(self, requests: Mapping[Address, Sequence[Request]]) -> list[list[Any]]:
+    def execute_each(self, requests: Mapping[Address, Sequence[Request]], *, keeps_errors: bool = False) -> list[list[Any]]:
         """Like `execute`, but with separate requests for each address."""
         with self._lock:
             reused = requests.keys() & self._connections.keys()
@@ -193,10 +198,10 @@ class BlockingConnectionPool:
             except BaseException:  # Unread replies would be taken for those of later requests.
                 self.drop(requests)
                 raise
-        for result in results:
-            if isinstance(result, NodeReplyError):
-                raise result
-        return [result for result in results if isinstance(result, list)]
+        if not keeps_errors:
+            for replies in results:
+                _raise_first_error(replies)
+        return results
 
     def _connect(self, address: Address) -> BlockingConnection:
         """Return the connection to `address`, opening it if necessary."""
@@ -210,15 +215,13 @@ class BlockingConnectionPool:
                     connection.receive(1)
         return self._connections[address]
 
-    def _receive(self, address: Address, requests: Sequence[Request], may_retry: bool) -> list[Any] | NodeReplyError:
-        """Read the replies to `requests` from the node at `address`. If any reply is an error, return the first error.
+    def _receive(self, address: Address, requests: Sequence[Request], may_retry: bool) -> list[Any]:
+        """Read the replies to `requests` from the node at `address`, including errors.
 
         With `may_retry`, the requests are sent once more if the node has closed the connection, as after CLIENT KILL.
         """
         try:
-            return self._connections[address].receive(len(requests))
-        except NodeReplyError as error:
-            return error
+            return self._connections[address].read_replies(len(requests))
         except ConnectionError:
             if not may_retry:
                 raise

@@ -1,4 +1,4 @@
-"""Encode requests, and parse replies, redirects and INFO. No I/O."""
+"""Encode requests, parse replies, redirects and INFO, and explain a refused login. No I/O."""
 
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple, TypeGuard
@@ -11,6 +11,11 @@ Address = tuple[str, int]
 Request = Sequence[Any]
 RequestEncoder = Callable[[Sequence[Request]], bytes]
 
+AUTH_HINT = "give the cluster's password with -a, or in HASHSLOT_AUTH or REDISCLI_AUTH"
+MISSING_PASSWORD = f"it requires a password: {AUTH_HINT}"
+WRONG_PASSWORD = f"it rejected the password: {AUTH_HINT}"
+UNEXPECTED_PASSWORD = "it has no password set, but one was given (-a, HASHSLOT_AUTH or REDISCLI_AUTH): omit it"
+
 
 class NodeReplyError(OSError):
     """A node has replied with an error, whose text is the message. The connection is still usable."""
@@ -19,6 +24,21 @@ class NodeReplyError(OSError):
 def is_connection_refusal(reply: object) -> TypeGuard[NodeReplyError]:
     """Return whether `reply` is an error that concerns the whole connection, and not the request that it answers."""
     return isinstance(reply, NodeReplyError) and str(reply).startswith(("NOAUTH", "DENIED", "ERR max number of clients"))
+
+
+def find_login_refusal(replies: Iterable[object]) -> str:
+    """Return the text of the first of `replies` that refuses a request because of the login, or "" if there is none."""
+    errors = (str(reply) for reply in replies if isinstance(reply, NodeReplyError))
+    return next((text for text in errors if text.startswith(("NOAUTH", "NOPERM"))), "")
+
+
+def explain_password_error(text: str) -> str:
+    """Return the cause of the error reply `text` with a remedy, or "" if it does not concern the password."""
+    if "without any password" in text:
+        return UNEXPECTED_PASSWORD
+    if text.startswith("NOAUTH"):
+        return MISSING_PASSWORD
+    return WRONG_PASSWORD if text.startswith("WRONGPASS") else ""
 
 
 def encode_requests(requests: Iterable[Request]) -> bytes:

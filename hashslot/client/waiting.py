@@ -66,16 +66,16 @@ def wait_until[T](
     return None
 
 
-async def wait_until_async[T](
-    condition: Callable[[], Awaitable[T] | T], limit: Deadline | float = math.inf, interval_s: float = _INTERVAL_S
-) -> T | None:
-    """Like `wait_until`, for asyncio. `condition` may be a coroutine function."""
+async def wait_until_async(
+    condition: Callable[[], Awaitable[object] | object], limit: Deadline | float = math.inf, interval_s: float = _INTERVAL_S
+) -> bool:
+    """Like `wait_until`, for asyncio, but return only whether `condition` has held. It may be a coroutine function."""
     import asyncio  # Blocking callers start faster without it.
 
     for pause_s in _plan_pauses(limit, interval_s):
         if pause_s:
             await asyncio.sleep(pause_s)
         outcome = condition()
-        if result := await outcome if isinstance(outcome, Awaitable) else outcome:
-            return result
-    return None
+        if await outcome if isinstance(outcome, Awaitable) else outcome:
+            return True
+    return False

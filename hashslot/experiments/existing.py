@@ -61,7 +61,7 @@ def choose_key_prefix() -> str:
 def list_shards(monitor: ClusterMonitor) -> list[list[str]]:
     """Return the IDs of each primary and its responding replicas. Shards are in the order of their first slots."""
     nodes = monitor.sample.nodes
-    responding = sorted((node for node in nodes if nodes[node].is_responding), key=lambda node: nodes[node].name)
+    responding = sorted((node for node in nodes if nodes[node].is_reachable), key=lambda node: nodes[node].name)
     primaries = dict.fromkeys(owner for _, _, owner in monitor.sample.ranges if owner)
     return [[primary, *(node for node in responding if nodes[node].entry.primary == primary)] for primary in primaries]
 
@@ -83,7 +83,8 @@ async def survey_cluster(text: str, access: ConnectOptions) -> ExistingCluster:
         try:
             lab = await open_lab(LabOptions(entry, access=access), exit_stack, lambda _: None)
         except ClusterNotFoundError as error:
-            raise ScenarioError(f"{error.problem}. Check the address, the login and the TLS options.") from None
+            advice = "" if error.has_own_remedy else " Check the address and the TLS options."
+            raise ScenarioError(error.problem + advice) from None
         nodes = {node["id"]: node for node in lab.monitor.frame["nodes"]}
         if silent := [node for node in nodes.values() if node["slots"] and not node["answers"]]:
             causes = [lab.monitor.errors.get(lab.monitor.get_address(node["id"]), node["name"]) for node in silent]

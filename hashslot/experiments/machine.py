@@ -13,7 +13,7 @@ from hashslot.client.asynchronous import AsyncConnection, NoReplyError
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import Address, NodeReplyError, parse_info_fields
 from hashslot.experiments.metrics import CpuTimeline, CpuUse
-from hashslot.lab.samples import parse_node_stats
+from hashslot.health.observed import parse_cpu_s
 from hashslot.local.remote_control.server_programs import HASHSLOT, ServerProgram
 from hashslot.node.base.cpu_affinity import count_usable_cpus
 from hashslot.node.base.version import HASHSLOT_VERSION
@@ -71,7 +71,7 @@ async def _sample_node_use(timeline: CpuTimeline, connection: AsyncConnection) -
     """Add the CPU time that the node of `connection` reports to `timeline`, if it replies."""
     with suppress(NoReplyError, NodeReplyError):
         fields = parse_info_fields(await connection.execute([("INFO", "cpu")], _POLL_TIMEOUT_S))
-        timeline.add(time.monotonic(), parse_node_stats(fields, 0).cpu_s)
+        timeline.add(time.monotonic(), parse_cpu_s(fields))
 
 
 def _read_cpu_ticks() -> tuple[int, int]:

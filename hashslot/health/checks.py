@@ -132,6 +132,8 @@ def _check_unreachable_nodes(observed: ObservedCluster) -> Iterator[Problem]:
             has_live_replica = any(replica.is_reachable for replica in observed.replicas_of(member.id))
             if member.has_certificate_error:
                 advice = "it is running: correct its certificate, or this command's TLS options"
+            elif member.error.startswith("LOADING"):  # Redis before 7.2 refuses CLUSTER meanwhile.
+                advice = "wait until it has loaded its data"
             elif not observed.is_reported_down(member.id):
                 advice = "no other node reports it as failing: it has just died, or is unreachable only from here"
             elif not owned:
@@ -156,8 +158,11 @@ def _check_failure_flags(observed: ObservedCluster) -> Iterator[Problem]:
         if flags and member.is_reachable:
             state = "failed" if "fail" in flags else "possibly failed"
             text = f"{member.name} answers clients, but other nodes flag it as {state}"
-            advice = f"check that the other nodes can reach its bus port {member.entry.bus_port}"
-            yield Problem("failed", text, advice, nodes=(member.id,))
+            if member.is_loading:
+                yield Problem("failed", f"{text} until it has loaded its data", "", Severity.WARNING, nodes=(member.id,))
+            else:
+                advice = f"check that the other nodes can reach its bus port {member.entry.bus_port}"
+                yield Problem("failed", text, advice, nodes=(member.id,))
 
 
 def _check_bus_logins(observed: ObservedCluster) -> Iterator[Problem]:
@@ -248,7 +253,8 @@ def _check_storage(observed: ObservedCluster) -> Iterator[Problem]:
             advice_to_save = "see its log for the cause, such as a full disk. Remove that, and run BGSAVE"
             yield Problem("snapshot-error", text, advice_to_save, Severity.WARNING, nodes=(member.id,))
         if member.is_loading:
-            yield Problem("loading", f"{member.name} is loading its data", "", Severity.WARNING, nodes=(member.id,))
+            text = f"{member.name} is loading its data ({member.loaded_percent} %)"
+            yield Problem("loading", text, "", Severity.WARNING, nodes=(member.id,))
         if member.has_files_set_aside and not member.has_lost_writes_set_aside:
             text = f"{member.name} keeps old data files in discarded/, which may have writes that its shard has given up"
             advice_to_read = "to read them, start a standalone node on a copy; then delete the RDB files and AOFs there"
@@ -324,6 +330,9 @@ def _check_replicas(observed: ObservedCluster) -> Iterator[Problem]:
             yield Problem("chained", text, "", Severity.WARNING, nodes=(member.id,))
         elif member.link_status == "syncing":
             text = f"{member.name} is still syncing with {primary.name}"
+            yield Problem("link", text, "", Severity.WARNING, nodes=(member.id,))
+        elif member.link_status == "down" and (member.is_loading or primary.is_loading):
+            text = f"{member.name} connects to its primary {primary.name} once both have loaded their data"
             yield Problem("link", text, "", Severity.WARNING, nodes=(member.id,))
         elif member.link_status == "down":
             text = f"{member.name} has no link to its primary {primary.name}"

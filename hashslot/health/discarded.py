@@ -1,8 +1,8 @@
 """Describe the discarded sets that the nodes of a cluster keep, report them as problems, and order them for a restore."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from msgspec import Struct
+from msgspec import Struct, json
 
 from hashslot.cluster.discarded_keys import DiscardCause, DiscardedSet, DiscardState
 from hashslot.cluster.slots import expand_ranges, slots_to_ranges
@@ -114,3 +114,8 @@ def _name_claimants(observed: ObservedCluster, records: Sequence[DiscardedSet]) 
     """Return the names of the nodes that owned the keys' slots when the sets of keys in `records` were discarded."""
     claimants = sorted({NodeId(claimant) for record in records for claimant in record.claimants})
     return ", ".join(map(observed.display_name, claimants)) or "no other node"
+
+
+def parse_sets(node: NodeId, reply: Iterable[bytes]) -> list[StoredSet]:
+    """Return the sets in the `reply` of `node` to DISCARDED LIST. Raises: DecodeError if a later version has made one."""
+    return [StoredSet(node, json.decode(text, type=DiscardedSet)) for text in reply]

@@ -1,21 +1,32 @@
-"""The cluster as observed from outside: every node's CLUSTER NODES reply. All admin plans are computed from this.
+"""The cluster as all tools observe it from outside. No I/O.
+
+A tool sends `OBSERVATION_REQUESTS` to a node in any way it likes, and `observe_node` turns the replies into an
+`ObservedNode`. To observe something new, add a field to that class and a line to that function.
 
 Nodes may contradict each other, which is what the checks look for. So `ObservedCluster` keeps each node's own reply
 (`NodesReply`), and resolves conflicts as the nodes do: among several that claim a slot, the highest config epoch wins.
 """
 
 import re
-from collections.abc import Collection, Iterable, Mapping, Sequence
-from functools import cached_property
+from collections.abc import Collection, Container, Iterable, Mapping, Sequence
+from functools import cached_property, partial
+from typing import Any
 
 from msgspec import Struct, field
+from msgspec.structs import replace
 
+from hashslot.client.replies import explain_password_error, find_login_refusal, parse_info_fields, reply_to_text
 from hashslot.cluster.outage_advice import Reason, find_wait_reason
 from hashslot.cluster.slots import SlotRange, expand_ranges, slots_to_ranges
 from hashslot.formats.host_port import HostPort, split_host_port
 from hashslot.gossip.ids import BUS_PORT_OFFSET, NodeId, is_id
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.health import phases
 
+OBSERVATION_REQUESTS = (("CLUSTER", "NODES"), ("CLUSTER", "INFO"), ("INFO",))
+"""INFO gives its default sections. The fields of any request that is appended reach `observe_node` too."""
+_CLUSTER_DISABLED = "it is not in cluster mode: start it with cluster-enabled yes"
+_DATABASE_KEYS = re.compile(rb"^db[0-9]+:keys=([0-9]+)", re.MULTILINE)
 _OPEN_SLOT = re.compile(r"\[([0-9]{1,5})-([<>])-([0-9a-f]{40})\]", re.ASCII)
 _MIN_FIELDS = 8
 _MIN_ID_PREFIX_LENGTH = 4
@@ -55,6 +66,20 @@ class NodeEntry(Struct, frozen=True):
     def is_member(self) -> bool:
         """Whether the node has completed its handshake, so that `id` is its real ID."""
         return "handshake" not in self.flags
+
+    @property
+    def role(self) -> tuple[tuple[SlotRange, ...], NodeId | None]:
+        """Its slots and its primary, on which all nodes agree once they have exchanged their news."""
+        return self.slots, self.primary
+
+    @property
+    def slot_count(self) -> int:
+        """The number of slots that it claims."""
+        return sum(last - first + 1 for first, last in self.slots)
+
+
+UNKNOWN_ENTRY = NodeEntry(NodeId(""), "", 0, 0, frozenset({"master"}))
+"""Stands in for the entry of a standalone primary, or of a node that has not revealed its own."""
 
 
 class NodesReply(Struct, frozen=True):
@@ -154,16 +179,16 @@ class BusLogin(Struct, frozen=True):
 
 
 class ObservedNode(Struct, frozen=True):
-    """One node of the cluster, and what it reported when queried."""
+    """One node or standalone server, and what it reported when queried. A counter is a total since its start."""
 
     entry: NodeEntry
     """The node as it describes itself or, if it is unreachable, as another node does."""
     host: HostPort
     """The address at which this tool reaches it."""
     view: NodesReply | None = None
-    """Its CLUSTER NODES reply. None if it could not be queried."""
+    """Its CLUSTER NODES reply. None if it could not be queried. A standalone server knows only itself, with an empty ID."""
     error: str = ""
-    """Why it could not be queried. "" if it could."""
+    """Why it has given no CLUSTER NODES reply. "" if it has."""
     state: str = ""
     """Its `cluster_state`."""
     current_epoch: int = 0
@@ -171,25 +196,44 @@ class ObservedNode(Struct, frozen=True):
     """The number of keys that it holds, in all databases. None if unknown."""
     link_status: str = ""
     """A replica's replication link: "up", "down" or "syncing". "" for a primary or if unknown."""
+    phase: str = phases.SILENT
+    refusal: str = ""
+    """The error with which it has refused any request because of the login, or the TLS handshake."""
+
+    # The process
+    nodename: str = ""
+    server: str = ""
+    """The server's name and version, such as "valkey 9.1.2"."""
+    pid: int = 0
+    run_id: str = ""
+    is_shutting_down: bool = False
+    zone: str = ""
+    """Its `availability_zone` in INFO server. "" if it has none, or could not be queried."""
+
+    # Replication
+    primary_address: str = ""
     offset: int = 0
     """The replication offset in bytes."""
     history: int = 0
     """The number of the history that its data belongs to, or 0 if it has none."""
-    nodename: str = ""
-    server: str = ""
-    """The server's name and version, such as "valkey 9.1.2"."""
-    sync_state: str = ""
-    """Its `sync_state` in INFO replication, such as "active" or "in-sync". "" unless it replicates synchronously."""
+    synced_bytes: int = 0
+    """How much of a full sync it has received."""
+    online_replicas: int = 0
+    good_replicas: int | None = None
+    """How many replicas count for `min-replicas-to-write`. None if that is off."""
+    sync_mode: str = ""
+    """Its `sync_state` in INFO replication, such as "off", "active" or "in-sync". "" for Redis and Valkey."""
+    sync_replica_ids: tuple[NodeId, ...] = ()
+    """The in-sync set of its shard."""
     sync_warnings: tuple[str, ...] = ()
     """Its `sync_warnings` in INFO replication."""
     sync_waiting_for: tuple[NodeId, ...] = ()
     """The nodes that it waits for, from INFO replication."""
     voter_count: int = 0
     """The number of shards in its voter list. 0 unless it replicates synchronously."""
-    zone: str = ""
-    """Its `availability_zone` in INFO server. "" if it has none, or could not be queried."""
-    is_serving: bool = False
-    is_loading: bool = False
+
+    # Storage
+    loaded_percent: str = "?"
     is_directory_deleted: bool = False
     has_files_set_aside: bool = False
     """Whether it keeps the files of data that a full sync has replaced."""
@@ -201,17 +245,37 @@ class ObservedNode(Struct, frozen=True):
     """Whether its last write to the append-only file has failed."""
     has_snapshot_error: bool = False
     """Whether its last background save has failed."""
+
+    # The cluster
+    assigned_slots: int = SLOT_COUNT
     down_reason: Reason | None = None
     """Its `cluster_down_reason` in INFO cluster. None if it serves, or is Redis or Valkey."""
     down_waiting_for: tuple[NodeId, ...] = ()
     write_error: str = ""
     """The error code with which it refuses writes to its slots, such as "MISCONF". "" if it accepts them."""
+    reports_write_error: bool = False
+    """Redis and Valkey do not, so `infer_write_error` must find theirs."""
     unknown_replicas: tuple[str, ...] = ()
     """The addresses of the cluster nodes that replicate it, but that it does not know as members."""
     bus_login: BusLogin | None = None
     """None if it cannot log in on the bus, because it is Redis, Valkey or an older version."""
     internal_address: HostPort | None = None
     """Its own address, if `entry` has another one, which it announces to clients (`cluster-announce-client-*`)."""
+    vote_requests: int = 0
+    votes: int = 0
+    bus_bytes: int | None = None
+    """The bytes that it has sent on the bus, if it reports them."""
+
+    # Load
+    requests: int = 0
+    cpu_s: float = 0.0
+    clients: int = 0
+    hits: int = 0
+    misses: int = 0
+    evictions: int = 0
+    memory: int = 0
+    maxmemory: int = 0
+    maxmemory_policy: str = "noeviction"
 
     @property
     def own_address(self) -> HostPort:
@@ -232,6 +296,36 @@ class ObservedNode(Struct, frozen=True):
     def is_reachable(self) -> bool:
         """Whether the node answered this tool's queries."""
         return self.view is not None
+
+    @property
+    def is_clustered(self) -> bool:
+        """Whether the node has answered as a cluster node, and not as a standalone server."""
+        return self.is_reachable and bool(self.id)
+
+    @property
+    def known_nodes(self) -> Mapping[NodeId, NodeEntry]:
+        """The entries of its CLUSTER NODES reply. There are none if it is unreachable."""
+        return self.view.nodes if self.view else {}
+
+    @property
+    def is_serving(self) -> bool:
+        """Whether the node answers requests for keys."""
+        return self.phase in (phases.UNLINKED, phases.READY)
+
+    @property
+    def is_loading(self) -> bool:
+        """Whether the node refuses requests until it has loaded its files or a full sync."""
+        return self.phase == phases.LOADING
+
+    @property
+    def sync_state(self) -> str:
+        """Its `sync_mode`, or "" unless it replicates synchronously."""
+        return "" if self.sync_mode == "off" else self.sync_mode
+
+    @property
+    def can_evict(self) -> bool:
+        """Whether the node evicts keys when it is full."""
+        return self.maxmemory > 0 and self.maxmemory_policy != "noeviction"
 
     @property
     def has_certificate_error(self) -> bool:
@@ -290,41 +384,105 @@ def get_server_name(fields: Mapping[str, str]) -> str:
     return "hashslot" if "hashslot_version" in fields else fields.get("server_name", "redis")
 
 
-def build_observed_node(host: HostPort, view: NodesReply, fields: Mapping[str, str]) -> ObservedNode:
-    """Build the `ObservedNode` for `host` from its CLUSTER NODES reply `view` and its INFO and CLUSTER INFO `fields`."""
-    kind = get_server_name(fields)
+def observe_node(host: HostPort, replies: Sequence[Any]) -> ObservedNode:
+    """Return the state of the server at `host`, given its `replies` to `OBSERVATION_REQUESTS`. Any may be an error."""
+    nodes, *reports = replies
+    info = b"\n".join(report for report in reports if isinstance(report, bytes))
+    fields, refusal = parse_info_fields(info), find_login_refusal(replies)
+    view, error = _parse_view(nodes, fields)
+    if view is None:
+        return ObservedNode(UNKNOWN_ENTRY, host, error=error, refusal=refusal)
+    entry, kind = view.nodes[view.myself], get_server_name(fields)
     version = fields.get(f"{kind}_version") or fields.get("redis_version", "")
+    link_status = "syncing" if fields.get("master_sync_in_progress") == "1" else fields.get("master_link_status", "down")
     is_undo_window_short = fields.get("cluster_undo_window_short") == "1"
-    link_status = "syncing" if fields.get("master_sync_in_progress") == "1" else fields.get("master_link_status", "")
+    count, split_ids = partial(_get_int, fields), partial(_get_ids, fields)
     return ObservedNode(
-        entry=view.nodes[view.myself],
+        entry=entry,
         host=host,
         view=view,
+        error=error,
         state=fields.get("cluster_state", ""),
-        current_epoch=int(fields.get("cluster_current_epoch", 0)),
-        link_status=link_status if fields.get("role") == "slave" else "",
-        offset=int(fields.get("slave_repl_offset") or fields.get("master_repl_offset") or 0),
-        history=int(fields.get("cluster_history", 0)),
+        current_epoch=count("cluster_current_epoch"),
+        keys=sum(map(int, _DATABASE_KEYS.findall(info))) if b"# Keyspace" in info else None,
+        link_status=link_status if "role" in fields and not entry.is_primary else "",
+        phase=phases.find_phase(fields, is_replica=not entry.is_primary),
+        refusal=refusal,
         server=f"{kind} {version}".strip(),
-        sync_state=fields.get("sync_state", "").replace("off", ""),
-        sync_warnings=tuple(fields.get("sync_warnings", "").split()),
-        sync_waiting_for=tuple(map(NodeId, fields.get("sync_waiting_for", "").split())),
-        voter_count=int(fields.get("sync_voters", 0)),
+        pid=count("process_id"),
+        run_id=fields.get("run_id", ""),
+        is_shutting_down="shutdown_in_milliseconds" in fields,
         zone=fields.get("availability_zone", ""),
-        is_serving=is_serving(fields),
-        is_loading=fields.get("loading") == "1",
+        primary_address=f"{fields['master_host']}:{count('master_port')}" if "master_host" in fields else "",
+        offset=count("slave_repl_offset" if "slave_repl_offset" in fields else "master_repl_offset"),
+        history=count("cluster_history"),
+        synced_bytes=count("master_sync_read_bytes"),
+        online_replicas=info.count(b",state=online"),
+        good_replicas=count("min_slaves_good_slaves") if "min_slaves_good_slaves" in fields else None,
+        sync_mode=fields.get("sync_state", ""),
+        sync_replica_ids=split_ids("sync_replica_ids"),
+        sync_warnings=tuple(fields.get("sync_warnings", "").split()),
+        sync_waiting_for=split_ids("sync_waiting_for"),
+        voter_count=count("sync_voters"),
+        loaded_percent=fields.get("loading_loaded_perc", "?"),
         is_directory_deleted=fields.get("dir_deleted") == "1",
-        has_lost_writes_set_aside=fields.get("cluster_lost_writes_set_aside") == "1",
         has_files_set_aside=fields.get("cluster_files_set_aside") == "1",
-        short_undo_window_s=int(fields["cluster_undo_window_seconds"]) if is_undo_window_short else None,
-        has_aof_error=has_aof_error(fields),
+        has_lost_writes_set_aside=fields.get("cluster_lost_writes_set_aside") == "1",
+        short_undo_window_s=count("cluster_undo_window_seconds") if is_undo_window_short else None,
+        has_aof_error=fields.get("aof_enabled") == "1" and fields.get("aof_last_write_status") == "err",
         has_snapshot_error=fields.get("rdb_last_bgsave_status") == "err",
-        down_reason=parse_down_reason(fields),
-        down_waiting_for=tuple(map(NodeId, fields.get("cluster_down_waiting_for", "").split())),
+        assigned_slots=count("cluster_slots_assigned", SLOT_COUNT),
+        down_reason=next((reason for reason in Reason if reason == fields.get("cluster_down_reason")), None),
+        down_waiting_for=split_ids("cluster_down_waiting_for"),
         write_error=fields.get("cluster_write_error", ""),
+        reports_write_error="cluster_writes_refused" in fields,
         unknown_replicas=tuple(fields.get("cluster_unknown_replicas", "").split()),
         bus_login=_parse_bus_login(fields),
+        vote_requests=count("cluster_stats_messages_auth-req_sent"),
+        votes=count("cluster_stats_messages_auth-ack_sent"),
+        bus_bytes=count("cluster_stats_bytes_sent") if "cluster_stats_bytes_sent" in fields else None,
+        requests=count("total_commands_processed"),
+        cpu_s=parse_cpu_s(fields),
+        clients=count("connected_clients"),
+        hits=count("keyspace_hits"),
+        misses=count("keyspace_misses"),
+        evictions=count("evicted_keys"),
+        memory=count("used_memory"),
+        maxmemory=count("maxmemory"),
+        maxmemory_policy=fields.get("maxmemory_policy", "noeviction"),
     )
+
+
+def _parse_view(reply: object, fields: Mapping[str, str]) -> tuple[NodesReply | None, str]:
+    """Return the `view` and the `error` of a server with this `reply` to CLUSTER NODES, and the INFO `fields`."""
+    text = reply_to_text(reply)
+    if isinstance(reply, bytes):
+        try:
+            return parse_nodes_reply(text), ""
+        except NodesReplyError as error:
+            return None, str(error)
+    problem = _CLUSTER_DISABLED if "support disabled" in text else explain_password_error(text) or text.removeprefix("ERR ")
+    if not fields:
+        return None, problem
+    entry = replace(UNKNOWN_ENTRY, flags=frozenset({"slave"})) if fields.get("role") == "slave" else UNKNOWN_ENTRY
+    return NodesReply(entry.id, {entry.id: entry}), problem
+
+
+def _get_int(fields: Mapping[str, str], name: str, default: int = 0) -> int:
+    """Return the field `name` as an integer, or `default` if it is missing or not a number, as on some managed services."""
+    text = fields.get(name, "")
+    return int(text) if text.isdecimal() else default
+
+
+def _get_ids(fields: Mapping[str, str], name: str) -> tuple[NodeId, ...]:
+    """Return the node IDs in the field `name`."""
+    return tuple(map(NodeId, fields.get(name, "").split()))
+
+
+def parse_cpu_s(fields: Mapping[str, str]) -> float:
+    """Return the user and system CPU time in the `fields` of INFO cpu, as far as they are numbers."""
+    texts = (fields.get(name, "") for name in ("used_cpu_user", "used_cpu_sys"))
+    return sum(float(text) for text in texts if text.replace(".", "", 1).isdecimal())
 
 
 def _parse_bus_login(fields: Mapping[str, str]) -> BusLogin | None:
@@ -334,47 +492,30 @@ def _parse_bus_login(fields: Mapping[str, str]) -> BusLogin | None:
     return BusLogin(
         is_required=fields["cluster_bus_requires_login"] == "1",
         is_open=fields["cluster_bus_open"] == "1",
-        waiting_for=tuple(map(NodeId, fields.get("cluster_bus_login_waiting_for", "").split())),
+        waiting_for=_get_ids(fields, "cluster_bus_login_waiting_for"),
         refusal=fields.get("cluster_bus_refusal", ""),
     )
-
-
-def is_serving(fields: Mapping[str, str]) -> bool:
-    """Return whether a node or a standalone server with the INFO and CLUSTER INFO `fields` answers requests for keys."""
-    return fields.get("cluster_state") != "fail" and fields.get("loading") != "1" and fields.get("sync_state") != "pending"
-
-
-def parse_down_reason(fields: Mapping[str, str]) -> Reason | None:
-    """Return the `cluster_down_reason` in the INFO `fields`, or None if there is none that this version knows."""
-    return next((reason for reason in Reason if reason == fields.get("cluster_down_reason")), None)
 
 
 WRITE_SETTINGS = ("save", "stop-writes-on-bgsave-error", "min-replicas-to-write", "min-sync-replicas")
 """The settings that `infer_write_error` needs."""
 
 
-def may_hide_write_error(fields: Mapping[str, str]) -> bool:
-    """Return whether a primary with the INFO `fields` may refuse writes without saying so, as Redis and Valkey do."""
-    if "cluster_writes_refused" in fields:
-        return False
-    counts_replicas = "min_slaves_good_slaves" in fields or fields.get("sync_state") == "active"
-    return counts_replicas or fields.get("rdb_last_bgsave_status") == "err"
+def may_hide_write_error(node: ObservedNode) -> bool:
+    """Return whether the primary `node` may refuse writes without saying so, as Redis and Valkey do."""
+    counts_replicas = node.good_replicas is not None or node.sync_state == "active"
+    return not node.reports_write_error and (counts_replicas or node.has_snapshot_error)
 
 
-def infer_write_error(fields: Mapping[str, str], settings: Mapping[str, str]) -> str:
-    """Return the error code with which a primary with the INFO `fields` and the `settings` refuses writes, or ""."""
-    stops_writes = settings.get("save") and settings.get("stop-writes-on-bgsave-error") == "yes"
-    if stops_writes and fields.get("rdb_last_bgsave_status") == "err":
+def infer_write_error(node: ObservedNode, settings: Mapping[str, str]) -> str:
+    """Return the error code with which the primary `node`, which has the `settings`, refuses writes, or ""."""
+    if node.has_snapshot_error and settings.get("save") and settings.get("stop-writes-on-bgsave-error") == "yes":
         return "MISCONF"
-    for count, minimum in (("min_slaves_good_slaves", "min-replicas-to-write"), ("sync_replicas", "min-sync-replicas")):
-        if count in fields and int(fields[count]) < int(settings.get(minimum, 0)):
-            return "NOREPLICAS"
+    if node.good_replicas is not None and node.good_replicas < int(settings.get("min-replicas-to-write", 0)):
+        return "NOREPLICAS"
+    if node.sync_mode and len(node.sync_replica_ids) < int(settings.get("min-sync-replicas", 0)):
+        return "NOREPLICAS"
     return ""
-
-
-def has_aof_error(fields: Mapping[str, str]) -> bool:
-    """Return whether the `fields` of INFO persistence show that the node cannot write its append-only file."""
-    return fields.get("aof_enabled") == "1" and fields.get("aof_last_write_status") == "err"
 
 
 class ObservedCluster(Struct, frozen=True, dict=True):
@@ -393,12 +534,11 @@ class ObservedCluster(Struct, frozen=True, dict=True):
         A node without its own nodes.conf is no witness, because it knows only the members that were planned. Nor is an
         outdated one that `member` does not know either.
         """
-        known = member.view.nodes if member.view else {}
         witnesses = [
             other
             for other in self.reachable_nodes
             if other.wait_reason is not Reason.INQUIRING
-            and (other.id in known or other.current_epoch >= member.current_epoch)
+            and (other.id in member.known_nodes or other.current_epoch >= member.current_epoch)
         ]
         views = [other.view for other in witnesses if other.view and other.id != member.id]
         return member.is_reachable and bool(views) and not any(member.id in view.nodes for view in views)
@@ -464,8 +604,12 @@ class ObservedCluster(Struct, frozen=True, dict=True):
         """The owner of each slot, indexed by slot: the claimant with the highest config epoch, then the
         lowest ID, or None.
         """
-        priority = self._claim_priority
-        return [claim[0] if len(claim) == 1 else min(claim, key=priority, default=None) for claim in self.claims]
+        owners: list[NodeId | None] = [None] * SLOT_COUNT
+        primaries = [node for node, member in self.members.items() if member.is_primary]
+        for node in sorted(primaries, key=self._claim_priority, reverse=True):
+            for start, end in self.members[node].entry.slots:
+                owners[start : end + 1] = [node] * (end - start + 1)
+        return owners
 
     def _claim_priority(self, node: NodeId) -> tuple[int, NodeId]:
         """Return the sort key of `node` among the nodes that claim the same slot. The winner sorts first.
@@ -508,19 +652,33 @@ class ObservedCluster(Struct, frozen=True, dict=True):
         raise NodeLookupError(f"no node matches {name!r}; the nodes are: {_format_node_list(members)}")
 
 
-def merge_observed_nodes(answering: Sequence[ObservedNode]) -> ObservedCluster:
-    """Build an `ObservedCluster` from the nodes that have answered.
+def merge_observed_nodes(nodes: Iterable[ObservedNode]) -> ObservedCluster:
+    """Return the cluster of those `nodes` that have answered as cluster nodes, in the order of its members' addresses.
 
-    Its members are those of the longest CLUSTER NODES reply, so nodes that have left the cluster are omitted.
+    A node that knows only itself has left the cluster, or has yet to join it, and counts only if all are like that.
     """
-    by_id = {member.id: member for member in reversed(answering)}
-    views = [member.view.nodes for member in answering if member.view]
-    fullest = max(views, key=lambda view: (len(view), any(entry.slots for entry in view.values())), default={})
-    members = {}
-    for node, entry in fullest.items():
+    answering = [node for node in nodes if node.is_clustered]
+    alone = sorted(answering, key=lambda node: not node.entry.slots)[:1]
+    witnesses = [node for node in answering if len(node.known_nodes) > 1] or alone
+    silent = list_other_members(witnesses, {node.id for node in witnesses})
+    members = [*witnesses, *(ObservedNode(entry, HostPort(entry.host, entry.port), error="no answer") for entry in silent)]
+    members.sort(key=lambda member: (member.entry.host, member.entry.port))
+    return ObservedCluster({member.id: member for member in members})
+
+
+def list_other_members(witnesses: Iterable[ObservedNode], excluded: Container[NodeId]) -> list[NodeEntry]:
+    """Return an entry for each member that the `witnesses` know, except the `excluded` ones.
+
+    Of several entries for one member, the best has an address, and then the highest config epoch.
+    """
+    entries = [entry for witness in witnesses for entry in witness.known_nodes.values() if entry.id not in excluded]
+    best: dict[NodeId, NodeEntry] = {}
+    for entry in entries:
         if entry.is_member:
-            members[node] = by_id.get(node) or ObservedNode(entry, HostPort(entry.host, entry.port), error="no answer")
-    return ObservedCluster(members)
+            best[entry.id] = max(
+                best.get(entry.id, entry), entry, key=lambda each: ("noaddr" not in each.flags, each.config_epoch)
+            )
+    return list(best.values())
 
 
 def _match_nodes(text: str, members: Collection[ObservedNode]) -> list[ObservedNode]:

@@ -1,21 +1,15 @@
 """Puts the verdict on a local cluster or server into one line, for `hashslot up` and `hashslot status`. No I/O."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hashslot.formats.host_port import HostPort
+from hashslot.client.replies import MISSING_PASSWORD
 from hashslot.health.checks import AOF_ERROR, SHORT_UNDO_WINDOW, Problem, find_problems
 from hashslot.health.discarded import DiscardedListing
-from hashslot.health.node_status import TLS_REFUSAL, StatusFields, explain_not_ready, explain_not_serving
-from hashslot.health.observed import (
-    ObservedCluster,
-    build_observed_node,
-    has_aof_error,
-    merge_observed_nodes,
-    parse_nodes_reply,
-)
+from hashslot.health.observed import ObservedCluster, ObservedNode, merge_observed_nodes
+from hashslot.health.readiness import TLS_REFUSAL, explain_not_ready, explain_not_serving
 from hashslot.health.remedies import Remedy
 from hashslot.health.verdict import Health, judge_cluster
 
@@ -48,39 +42,28 @@ class HealthSummary(Struct, frozen=True):
 
 
 def summarize_health(
-    statuses: Mapping[tuple[str, int], StatusFields],
-    discarded: DiscardedListing = _NO_SETS,
-    problems: Sequence[Problem] = (),
+    nodes: Sequence[ObservedNode], discarded: DiscardedListing = _NO_SETS, problems: Sequence[Problem] = ()
 ) -> HealthSummary:
-    """Judge a cluster by its nodes' `statuses`, which are by address. A member without a status counts as missing.
+    """Judge a cluster by those of its `nodes` that were queried. Any other member counts as missing.
 
-    `problems` are those that the statuses do not show.
+    `problems` are those that the nodes' state does not show.
     """
-    untrusted = [address for address, status in statuses.items() if status.get("refusal", "").startswith(TLS_REFUSAL)]
-    if untrusted:
-        summary = summarize_health({**statuses, **{address: {} for address in untrusted}}, discarded, problems)
-        cause = explain_not_serving(str(HostPort(*untrusted[0])), statuses[untrusted[0]])
-        return replace(summary, reason="; ".join(filter(None, (summary.reason, cause))))
-    if any("refusal" in status for status in statuses.values()):
-        return HealthSummary("unknown", "it needs a login. Give it with --user and -a, or in HASHSLOT_AUTH")
-    if not any(status.get("nodes") for status in statuses.values()):
-        return _summarize_without_cluster({str(HostPort(*address)): status for address, status in statuses.items()})
-    observed = build_observed_cluster(statuses)
-    verdict = judge_cluster(observed, [*find_problems(observed), *problems], discarded)
-    ports = {member.host.port for member in observed.members.values()}
-    removed = [(host, port) for host, port in statuses if port not in ports]
-    warnings = [problem.text for problem in verdict.problems if problem.kind == SHORT_UNDO_WINDOW]
-    return HealthSummary(verdict.health, _explain_causes(observed, verdict.causes), verdict.remedies, removed, warnings)
-
-
-def build_observed_cluster(statuses: Mapping[tuple[str, int], StatusFields]) -> ObservedCluster:
-    """Build an `ObservedCluster` from the nodes' `statuses`, which are keyed by address."""
-    answering = [
-        build_observed_node(HostPort(*address), parse_nodes_reply(status["nodes"]), status)
-        for address, status in statuses.items()
-        if status.get("nodes")
-    ]
-    return merge_observed_nodes(answering)
+    refusing = [node for node in nodes if node.refusal]
+    if not all(node.refusal.startswith(TLS_REFUSAL) for node in refusing):
+        return HealthSummary("unknown", MISSING_PASSWORD)
+    observed = merge_observed_nodes(nodes)
+    if observed.members:
+        verdict = judge_cluster(observed, [*find_problems(observed), *problems], discarded)
+        ports = {member.host.port for member in observed.members.values()}
+        removed = [node.host for node in nodes if node.host.port not in ports]
+        warnings = [problem.text for problem in verdict.problems if problem.kind == SHORT_UNDO_WINDOW]
+        summary = HealthSummary(
+            verdict.health, _explain_causes(observed, verdict.causes), verdict.remedies, removed, warnings
+        )
+    else:
+        summary = _summarize_without_cluster(nodes)
+    reasons = [summary.reason, *map(explain_not_serving, refusing[:1])]
+    return replace(summary, reason="; ".join(filter(None, reasons)))
 
 
 def _explain_causes(observed: ObservedCluster, causes: Sequence[Problem]) -> str:
@@ -95,13 +78,13 @@ def _explain_causes(observed: ObservedCluster, causes: Sequence[Problem]) -> str
     return "; ".join(reasons or [problem.text for problem in causes[:1]])
 
 
-def _summarize_without_cluster(statuses: Mapping[str, StatusFields]) -> HealthSummary:
+def _summarize_without_cluster(nodes: Sequence[ObservedNode]) -> HealthSummary:
     """Return the summary for a standalone server, or for a cluster in which no node answers."""
-    if silent := [name for name, status in statuses.items() if not status]:
+    if silent := [node.name for node in nodes if not node.is_reachable]:
         return HealthSummary(Health.DOWN, f"no answer from {', '.join(silent)}")
-    for name, status in statuses.items():
-        if reason := explain_not_serving(name, status):
+    for node in nodes:
+        if reason := explain_not_serving(node):
             return HealthSummary(Health.DOWN, reason)
-        if reason := f"{name} {AOF_ERROR}" if has_aof_error(status) else explain_not_ready(name, status):
+        if reason := f"{node.name} {AOF_ERROR}" if node.has_aof_error else explain_not_ready(node):
             return HealthSummary(Health.DEGRADED, reason)
     return HealthSummary(Health.HEALTHY, "")

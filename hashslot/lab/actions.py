@@ -226,7 +226,7 @@ class LabActions:
         primaries = [
             node
             for node, node_sample in self._monitor.sample.nodes.items()
-            if node_sample.is_responding and node_sample.entry.is_primary and node not in excluded_ids
+            if node_sample.is_reachable and node_sample.entry.is_primary and node not in excluded_ids
         ]
         if not primaries:
             raise ActionError("no primary is responding")
@@ -341,7 +341,7 @@ async def explain_key(key: str, monitor: ClusterMonitor, connections: AsyncConne
     tag = hash_tag(raw)
     replies = {}
     for node, node_sample in monitor.sample.nodes.items():
-        if not node_sample.is_responding:
+        if not node_sample.is_reachable:
             replies[node_sample.name] = "no reply"
             continue
         try:

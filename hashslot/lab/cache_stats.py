@@ -10,7 +10,7 @@ from msgspec import Struct
 from hashslot.formats.quantities import format_count
 
 if TYPE_CHECKING:
-    from hashslot.lab.samples import NodeStats
+    from hashslot.health.observed import ObservedNode
 
 _WINDOW_S = 10.0
 _Z_95 = 1.96
@@ -83,7 +83,7 @@ class CacheTracker:
         self.eviction_count = 0
         """The number of keys that all nodes have evicted since they were first polled."""
 
-    def on_node_stats(self, at_s: float, node: str, before: NodeStats, after: NodeStats) -> None:
+    def on_node_stats(self, at_s: float, node: str, before: ObservedNode, after: ObservedNode) -> None:
         """Record the cache hits, misses and evictions of `node` between its INFO polls `before` and `after`.
 
         `at_s` is the time of the second poll.

@@ -13,8 +13,9 @@ from msgspec import Struct
 
 from hashslot.cluster.slots import slots_to_ranges
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.health.observed import ObservedNode
 from hashslot.lab.cache_stats import CacheTracker
-from hashslot.lab.samples import ClusterSample, NodeStats
+from hashslot.lab.samples import ClusterSample
 from hashslot.lab.shards import ShardTracker
 from hashslot.lab.timeline import LabEvent, OutageTracker, find_owner_changes, group_by_route
 
@@ -51,7 +52,10 @@ class LabMetrics:
         self._heat = SlotHeatMap()
         self._shards = ShardTracker()
         self.cache = CacheTracker()
-        self._node_stats: dict[str, tuple[float, NodeStats, int | None]] = {}
+        self._node_stats: dict[str, tuple[float, ObservedNode]] = {}
+        """The latest state of each node whose counters were recorded, also if it is silent now, with the time."""
+        self.ineligible: set[str] = set()
+        """The replicas of synchronous primaries that have `sync-eligible no`."""
         self._rates: dict[str, NodeRates] = {}
         """The rates of the nodes that have been polled twice since their counters started again."""
         self._period_counts = Counter[str]()
@@ -71,25 +75,22 @@ class LabMetrics:
             self._keys_moved += sum(self._heat.keys[slot] for slots in moved.values() for slot in slots)
         return self._outages.on_sample(after)
 
-    def on_node_stats(self, at_s: float, node: str, stats: NodeStats, bus_bytes: int | None) -> None:
-        """Record the INFO counters `stats` of the node with ID `node` at time `at_s`, and update its per-second rates.
-
-        `bus_bytes` is the total that the node has sent on the cluster bus, or None if it does not report that.
-        """
-        previous_s, previous, previous_bytes = self._node_stats.get(node, (at_s, stats, bus_bytes))
+    def on_node_stats(self, at_s: float, node: str, stats: ObservedNode) -> None:
+        """Record the counters in `stats` of the node with ID `node` at time `at_s`, and update its per-second rates."""
+        previous_s, previous = self._node_stats.get(node, (at_s, stats))
         elapsed_s = at_s - previous_s
-        if stats.period != previous.period or stats.requests < previous.requests:
+        if _get_period(stats) != _get_period(previous) or stats.requests < previous.requests:
             self._rates.pop(node, None)
             self._period_counts[node] += 1
         elif elapsed_s > 0:
             self._rates[node] = NodeRates(
                 (stats.requests - previous.requests) / elapsed_s,
                 (stats.cpu_s - previous.cpu_s) / elapsed_s * 100,
-                ((bus_bytes or 0) - (previous_bytes or 0)) / elapsed_s,
+                ((stats.bus_bytes or 0) - (previous.bus_bytes or 0)) / elapsed_s,
                 max(0, stats.evictions - previous.evictions) / elapsed_s,
             )
         self.cache.on_node_stats(at_s, node, previous, stats)
-        self._node_stats[node] = at_s, stats, bus_bytes
+        self._node_stats[node] = at_s, stats
 
     def on_slot_stats(self, slot: int, keys: int, request_bytes: int | None, owner: str = "") -> None:
         """Record in the slot heat map that `slot` holds `keys` keys and has received `request_bytes` in total on `owner`.
@@ -126,34 +127,35 @@ class LabMetrics:
     def _describe_node(self, sample: ClusterSample, node: str) -> Frame:
         """Return the JSON-ready dict that the lab displays for the node with ID `node`: its role, state and statistics."""
         node_sample, rate = sample.nodes[node], self._rates.get(node, NodeRates())
-        _, stats, _ = self._node_stats.get(node, (0.0, NodeStats(), None))
+        _, stats = self._node_stats.get(node, (0.0, node_sample))
+        answers = node_sample.is_reachable
         return {
-            "id": node, "name": node_sample.name, "state": node_sample.state, "answers": node_sample.is_responding,
+            "id": node, "name": node_sample.name, "state": sample.describe_state(node), "answers": answers,
             "role": "primary" if node_sample.entry.is_primary else "replica", "follows": node_sample.entry.primary or "",
-            "slots": sample.slot_counts.get(node, 0), "epoch": node_sample.entry.config_epoch, "link": stats.link,
-            "lag": self._compute_lag(node_sample.entry.primary, stats), "memory": stats.memory, "keys": stats.keys,
-            "clients": stats.clients, "requests": round(rate.requests) if node_sample.is_responding else 0,
-            "cpu": round(rate.cpu, 1) if node_sample.is_responding else 0.0, "server": stats.server,
-            "sync": stats.sync_state, "in_sync": self._is_in_sync(node, stats, node_sample.entry.primary),
+            "slots": sample.slot_counts.get(node, 0), "epoch": node_sample.entry.config_epoch, "link": stats.link_status,
+            "lag": self._compute_lag(node_sample.entry.primary, stats), "memory": stats.memory, "keys": stats.keys or 0,
+            "clients": stats.clients, "requests": round(rate.requests) if answers else 0,
+            "cpu": round(rate.cpu, 1) if answers else 0.0, "server": stats.server,
+            "sync": stats.sync_mode, "in_sync": self._is_in_sync(node, node_sample.entry.primary),
             "zone": stats.zone, "maxmemory": stats.maxmemory, "maxmemory_policy": stats.maxmemory_policy,
-            "evictions": round(rate.evictions) if node_sample.is_responding else 0,
+            "evictions": round(rate.evictions) if answers else 0,
         }  # fmt: skip
 
     def is_synchronous(self, primary: str | None) -> bool:
         """Return whether the node with ID `primary` last reported that it replicates synchronously."""
-        return primary in self._node_stats and self._node_stats[primary][1].sync_state not in ("", "off")
+        return primary in self._node_stats and bool(self._node_stats[primary][1].sync_state)
 
-    def _is_in_sync(self, node: str, stats: NodeStats, primary: str | None) -> bool | None:
-        """Return whether `node`, which has `stats`, is in the in-sync set of `primary`. None if it is asynchronous.
+    def _is_in_sync(self, node: str, primary: str | None) -> bool | None:
+        """Return whether `node` is in the in-sync set of `primary`. None if it is asynchronous.
 
         The primary's report decides, because a partitioned replica does not learn that it was removed. When synchronous
         replication is turned off, the replicas leave the set before their primary has left the mode.
         """
-        if primary is None or not self.is_synchronous(primary) or not stats.is_sync_eligible:
+        if primary is None or not self.is_synchronous(primary) or node in self.ineligible:
             return None
         return node in self._node_stats[primary][1].sync_replica_ids
 
-    def _compute_lag(self, primary: str | None, stats: NodeStats) -> int:
+    def _compute_lag(self, primary: str | None, stats: ObservedNode) -> int:
         """Return by how many bytes a replica with `stats` is behind the node with ID `primary`, or 0 if that is unknown."""
         if primary is None or primary not in self._node_stats:
             return 0
@@ -162,14 +164,10 @@ class LabMetrics:
     def _summarize_cluster(self, sample: ClusterSample) -> dict[str, float | None]:
         """Return the cluster-wide metrics that the lab displays: load imbalance, keys moved, outages and more."""
         measured = sample.slot_counts.keys() & self._rates.keys()
-        loads = [self._rates[node].requests for node in measured if sample.nodes[node].is_responding]
+        loads = [self._rates[node].requests for node in measured if sample.nodes[node].is_reachable]
         mean = sum(loads) / len(loads) if loads else 0
-        rates = [self._rates.get(node, NodeRates()) for node, item in sample.nodes.items() if item.is_responding]
-        has_bus_stats = all(
-            node_sample.cluster_info.bus_bytes is not None
-            for node_sample in sample.nodes.values()
-            if node_sample.is_responding
-        )
+        rates = [self._rates.get(node, NodeRates()) for node, item in sample.nodes.items() if item.is_reachable]
+        has_bus_stats = all(node.bus_bytes is not None for node in sample.observed.reachable_nodes)
         return {
             "largest_to_mean": round(max(loads) / mean, 2) if mean else None,
             "keys_moved": self._keys_moved,
@@ -181,6 +179,11 @@ class LabMetrics:
             "evictions": round(sum(rate.evictions for rate in rates)),
             "evictions_in_all": self.cache.eviction_count,
         }
+
+
+def _get_period(node: ObservedNode) -> Hashable:
+    """Return what changes with the process of `node`, its role, and the end of loading. A rate across a change is false."""
+    return node.run_id, node.is_primary, node.is_loading, node.link_status == "up"
 
 
 class SlotHeatMap:

@@ -1,7 +1,7 @@
 """Polls all nodes of a cluster and publishes frames. Performs I/O: sockets.
 
-Each node's CLUSTER NODES is polled five times per second while the cluster is changing. When it is idle, it is polled
-once per second, with PINGs in between. INFO is polled once per second, and slot statistics, a large reply, every few
+Each node is observed five times per second while the cluster is changing. When it is idle, that happens once per second,
+with PINGs in between. Rates are computed once per second, and slot statistics, a large reply, are polled every few
 seconds. Atomic slot migrations do not appear in CLUSTER NODES, so they are polled separately.
 """
 
@@ -14,36 +14,21 @@ from contextlib import suppress
 from msgspec import to_builtins
 
 from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError
-from hashslot.client.replies import Address, NodeReplyError, parse_info_fields, reply_to_text
+from hashslot.client.replies import AUTH_HINT, Address, NodeReplyError
 from hashslot.formats.host_port import HostPort
 from hashslot.formats.quantities import choose_form
 from hashslot.gossip.messages import SLOT_COUNT
-from hashslot.health.observed import (
-    NodesReply,
-    NodesReplyError,
-    build_observed_node,
-    merge_observed_nodes,
-    parse_nodes_reply,
-)
+from hashslot.health.observed import OBSERVATION_REQUESTS, ObservedNode, observe_node
 from hashslot.health.verdict import list_obstacles
 from hashslot.lab.load import LoadGenerator
 from hashslot.lab.lost_writes import LostWriteCounter
 from hashslot.lab.metrics import Frame, LabMetrics
-from hashslot.lab.samples import (
-    MIGRATION_QUERIES,
-    ClusterInfoSample,
-    ClusterSample,
-    build_sample,
-    fill_in_host,
-    parse_cluster_info,
-    parse_node_stats,
-    parse_slot_migrations,
-)
+from hashslot.lab.samples import MIGRATION_QUERIES, ClusterSample, build_sample, fill_in_host, parse_slot_migrations
 from hashslot.lab.timeline import LabEvent, RedirectTracker, WaitTracker, detect_events
 
 _SAMPLE_INTERVAL_S = 0.2
 _SAMPLES_PER_STATS_POLL = 5
-"""INFO is polled once per this many samples."""
+"""Rates are computed once per this many samples."""
 _IDLE_AFTER_S = 5.0
 """The cluster counts as idle after this long without events."""
 _REQUEST_TIMEOUT_S = 1.0
@@ -61,10 +46,16 @@ MAX_EVENTS = 200
 class ClusterNotFoundError(Exception):
     """The address does not respond or is not a cluster node. The message is one line with a remedy."""
 
-    def __init__(self, problem: str) -> None:
-        """Describe the `problem`, and add the lab's remedy."""
-        super().__init__(f"{problem}. Run `hashslot lab` without an address to start a cluster.")
-        self.problem = problem
+    def __init__(self, entry: Address, cause: str) -> None:
+        """Describe why the node at `entry` cannot be used. A `cause` that concerns the password has its own remedy."""
+        name = HostPort(*entry)
+        self.has_own_remedy = AUTH_HINT in cause
+        if self.has_own_remedy:
+            self.problem = f"Cannot use {name}: {cause.removeprefix(f'{entry[0]}:{entry[1]}: ')}."
+            super().__init__(self.problem)
+        else:
+            self.problem = f"{name} is not responding or is not a cluster node ({cause})."
+            super().__init__(f"{self.problem} Run `hashslot lab` without an address to start a cluster.")
 
 
 class ClusterMonitor:
@@ -100,12 +91,10 @@ class ClusterMonitor:
         self._redirects = RedirectTracker()
         self._last_event_s = 0.0
         """The time of the most recent event."""
-        self._views: dict[Address, tuple[NodesReply, ClusterInfoSample]] = {}
-        """The latest CLUSTER NODES and CLUSTER INFO of each node that has replied."""
+        self._views: dict[Address, tuple[float, ObservedNode]] = {}
+        """The latest state of each node that has replied, with its time."""
         self._view_polls: dict[Address, asyncio.Task[None]] = {}
         """The latest poll of each node. That of a silent node outlasts its sample, so that a slow reply still counts."""
-        self._infos: dict[str, dict[str, str]] = {}
-        """The fields of each node's latest INFO, by ID."""
         self._migrations: dict[str, dict[int, tuple[str, str]]] = {}
         """Atomic migrations by reporting node: the source and target IDs of each slot."""
         self._migration_query_index: dict[Address, int] = {}
@@ -158,14 +147,7 @@ class ClusterMonitor:
         for node in self.frame["nodes"]:
             if node["in_sync"] is False or (node["slots"] and node["sync"] not in sync_states):
                 return "a shard is not yet in its replication mode, or a replica is outside its in-sync set"
-        answering = []
-        for address in self._views.keys() & map(self.get_address, self.sample.nodes):
-            view, cluster_info = self._views[address]
-            fields = self._infos.get(view.myself, {}) | {"cluster_state": cluster_info.state}
-            role = "master" if view.nodes[view.myself].is_primary else "slave"
-            if fields.get("role") == role:  # INFO is polled less often, and may predate a failover.
-                answering.append(build_observed_node(HostPort(*address), view, fields))
-        obstacles = list_obstacles(merge_observed_nodes(answering))
+        obstacles = list_obstacles(self.sample.observed)
         return obstacles[0].text if obstacles else ""
 
     def build_full_frame(self) -> Frame:
@@ -203,10 +185,8 @@ class ClusterMonitor:
         for _ in range(2):  # The first pass polls only the entry node, which lists the others.
             self.sample = await self._take_sample(waits_for_all=True)
         if not self.sample.nodes:
-            host, port = self._entry
-            cause = self.errors.get(self._entry) or "; ".join(self.errors.values())
-            raise ClusterNotFoundError(f"{host}:{port} is not responding or is not a cluster node ({cause})")
-        await self._poll_all_stats()
+            raise ClusterNotFoundError(self._entry, self.errors.get(self._entry) or "; ".join(self.errors.values()))
+        await self._record_stats()
         self._update_members()
         self._load_generator.set_slot_owners(
             {(start, end): self.get_address(owner) for start, end, owner in self.sample.ranges if owner}
@@ -222,7 +202,7 @@ class ClusterMonitor:
     async def poll(self) -> None:
         """Poll all nodes once, with their statistics, and publish a frame. It may be called with or without `run`."""
         await self._refresh(briefly=False)
-        await self._poll_all_stats()
+        await self._record_stats()
         self._publish_frame()
 
     async def publish_lost_writes(self) -> None:
@@ -250,10 +230,11 @@ class ClusterMonitor:
             count, due = 0, time.monotonic()
             while True:
                 count += 1
-                if count % _SAMPLES_PER_STATS_POLL == 0:
-                    await self._poll_all_stats()
+                are_stats_due = count % _SAMPLES_PER_STATS_POLL == 0
                 is_idle = self.now_s - self._last_event_s > _IDLE_AFTER_S and not self.sample.moving
-                await self._refresh(briefly=is_idle and count % _SAMPLES_PER_STATS_POLL != 0)
+                await self._refresh(briefly=is_idle and not are_stats_due)
+                if are_stats_due:
+                    await self._record_stats()
                 self._publish_frame()
                 due = max(due + _SAMPLE_INTERVAL_S, time.monotonic())
                 await asyncio.sleep(due - time.monotonic())
@@ -264,7 +245,7 @@ class ClusterMonitor:
     async def _refresh(self, briefly: bool) -> None:
         """Poll all nodes, replace `self.sample` with the result, and add what has changed to the event timeline.
 
-        With `briefly`, a node only gets a PING if its previous CLUSTER NODES and CLUSTER INFO replies can be reused.
+        With `briefly`, a node only gets a PING if its previous state can be reused.
         """
         async with self._sampling:
             before, self.sample = self.sample, await self._take_sample(briefly=briefly)
@@ -275,7 +256,7 @@ class ClusterMonitor:
             self._record_events(self._metrics.on_sample(before, self.sample))
 
     async def _take_sample(self, *, waits_for_all: bool = False, briefly: bool = False) -> ClusterSample:
-        """Query all known nodes concurrently with CLUSTER NODES and CLUSTER INFO, and return the merged cluster state.
+        """Observe all known nodes concurrently, and return the merged cluster state.
 
         The nodes that did not respond last time get only a short wait, unless `waits_for_all` is true. With `briefly`, a
         node that answers a PING is assumed to have the same replies as before.
@@ -292,14 +273,14 @@ class ClusterMonitor:
         for address, poll in polls.items():
             if waits_for_all or address in responding or poll.done():
                 await asyncio.shield(poll)  # The next sample may share it.
-        replies = [self._views[address] for address in polls if address in self._views]
+        nodes = [self._views[address][1] for address in polls if address in self._views]
         moving = {slot: route for migrations in self._migrations.values() for slot, route in migrations.items()}
-        return build_sample(self.now_s, replies, self.sample, moving)
+        return build_sample(self.now_s, nodes, self.sample, moving)
 
     async def _poll_view(self, address: Address, briefly: bool) -> None:
-        """Store the parsed CLUSTER NODES and CLUSTER INFO of the node at `address`, or drop them on an error or a timeout.
+        """Store the state of the node at `address`, or drop it on an error or a timeout.
 
-        The node's previous replies are kept if it answers a PING and `briefly` is true. They are also kept if it is late
+        The node's previous state is kept if it answers a PING and `briefly` is true. It is also kept if it is late
         but has served a client in the second half of the timeout, as happens on a busy machine.
         """
         began_s = time.monotonic()
@@ -308,49 +289,40 @@ class ClusterMonitor:
             if briefly and address in self._views:
                 await connection.execute_all([("PING",)], _REQUEST_TIMEOUT_S)  # An error reply also shows that it is alive.
                 return
-            nodes, info = await connection.execute_all([("CLUSTER", "NODES"), ("CLUSTER", "INFO")], _REQUEST_TIMEOUT_S)
-            for reply in (nodes, info):
-                if isinstance(reply, NodeReplyError):
-                    raise reply
-            self._views[address] = (
-                fill_in_host(parse_nodes_reply(reply_to_text(nodes)), address[0]),
-                parse_cluster_info(parse_info_fields(info)),
-            )
-            self.errors.pop(address, None)
-        except (NoReplyError, NodeReplyError, NodesReplyError) as error:
-            if "certificate" in str(error) and str(error) != self.errors.get(address):  # The node would only seem dead.
-                self._record_events([LabEvent(self.now_s, "error", str(error))])
-            self.errors[address] = str(error)
-            served_s = max(self._load_generator.served_s.get(address, 0.0), self._writes.get_served_s(address))
-            if served_s <= began_s + _REQUEST_TIMEOUT_S / 2:
-                self._views.pop(address, None)
+            node = observe_node(HostPort(*address), await connection.execute_all(OBSERVATION_REQUESTS, _REQUEST_TIMEOUT_S))
+        except NoReplyError as no_reply:
+            error = str(no_reply)
+        else:
+            error = node.error
+            if node.is_clustered:
+                self._views[address] = self.now_s, fill_in_host(node)
+                self.errors.pop(address, None)
+                return
+        if "certificate" in error and error != self.errors.get(address):  # The node would only seem dead.
+            self._record_events([LabEvent(self.now_s, "error", error)])
+        self.errors[address] = error
+        served_s = max(self._load_generator.served_s.get(address, 0.0), self._writes.get_served_s(address))
+        if served_s <= began_s + _REQUEST_TIMEOUT_S / 2:
+            self._views.pop(address, None)
 
-    async def _poll_all_stats(self) -> None:
-        """Fetch INFO and DBSIZE from all responding nodes concurrently, and update each node's metrics."""
-        await asyncio.gather(
-            *(self._poll_node_stats(node) for node, node_sample in self.sample.nodes.items() if node_sample.is_responding)
-        )
+    async def _record_stats(self) -> None:
+        """Update the metrics with the counters in the latest state of each responding node."""
+        observations = [self._views[address] for address in self._view_polls if address in self._views]
+        for at_s, node in observations:
+            self._metrics.on_node_stats(at_s, node.id, node)
+            self._record_events(self._waits.on_node_stats(self.now_s, self.sample, node.id, node))
+        replicas = [node for _, node in observations if self._metrics.is_synchronous(node.entry.primary)]
+        await asyncio.gather(*(self._poll_eligibility(node) for node in replicas if not node.may_hold_replies))
 
-    async def _poll_node_stats(self, node: str) -> None:
-        """Poll INFO and DBSIZE on the node with ID `node` and update the metrics. Failures are ignored."""
-        has_synchronous_primary = self._metrics.is_synchronous(self.sample.nodes[node].entry.primary)
-        try:
-            connection = self._connections.get_connection(self.get_address(node))
-            (info,) = await connection.execute_all([("INFO",)], _REQUEST_TIMEOUT_S)
-            fields = {} if isinstance(info, NodeReplyError) else parse_info_fields(info)
-            is_waiting = bool(fields.get("sync_waiting_for"))  # Such a node may hold the reply to DBSIZE.
-            requests: list[tuple[str, ...]] = [("DBSIZE",)]
-            if has_synchronous_primary:
-                requests.append(("CONFIG", "GET", "sync-eligible"))
-            size, *setting = [0] if is_waiting else await connection.execute_all(requests, _REQUEST_TIMEOUT_S)
-        except NoReplyError:
-            return
-        if fields:
-            self._infos[node] = fields
-            is_eligible = setting != [[b"sync-eligible", b"no"]]
-            stats = parse_node_stats(fields, size if isinstance(size, int) else 0, is_sync_eligible=is_eligible)
-            self._metrics.on_node_stats(self.now_s, node, stats, self.sample.nodes[node].cluster_info.bus_bytes)
-            self._record_events(self._waits.on_node_stats(self.now_s, self.sample, node, stats))
+    async def _poll_eligibility(self, replica: ObservedNode) -> None:
+        """Note whether `replica` may join an in-sync set, which INFO does not show. Failures are ignored."""
+        with suppress(NoReplyError):
+            connection = self._connections.get_connection(replica.host)
+            (setting,) = await connection.execute_all([("CONFIG", "GET", "sync-eligible")], _REQUEST_TIMEOUT_S)
+            if setting == [b"sync-eligible", b"no"]:
+                self._metrics.ineligible.add(replica.id)
+            else:
+                self._metrics.ineligible.discard(replica.id)
 
     async def _watch_clients(self) -> None:
         """Collect the results of the lab's clients once per second, however long the nodes take to reply."""
@@ -371,7 +343,8 @@ class ClusterMonitor:
         """Return the total of lost writes, without those that an eviction may explain."""
         lost = self._writes.lost
         if lost > self._lost_count and self._metrics.cache.can_evict:
-            await self._poll_all_stats()  # The first eviction may have come after the last poll.
+            await self._refresh(briefly=False)  # The first eviction may have come after the last poll.
+            await self._record_stats()
         if self.evicting:
             self._writes.abandon_lists(lost := self._lost_count)
         return lost
@@ -406,7 +379,7 @@ class ClusterMonitor:
         slowest_s = 0.0
         for node in list(self.sample.slot_counts):
             node_sample = self.sample.nodes.get(node)
-            if node_sample is not None and node_sample.is_responding:
+            if node_sample is not None and node_sample.is_reachable:
                 started_at = time.monotonic()
                 if await poll(node):
                     slowest_s = max(slowest_s, time.monotonic() - started_at)

@@ -7,7 +7,8 @@ from msgspec.structs import replace
 
 from hashslot.cluster.outage_advice import explain_wait
 from hashslot.cluster.slots import format_range, slots_to_ranges
-from hashslot.lab.samples import ClusterSample, NodeSample, NodeStats
+from hashslot.health.observed import ObservedNode
+from hashslot.lab.samples import ClusterSample
 
 _MAX_RANGES_SHOWN = 4
 _MAX_REDIRECT_WINDOW_S = 10
@@ -68,7 +69,7 @@ def detect_events(before: ClusterSample, after: ClusterSample) -> list[LabEvent]
 
 
 def _describe_node_changes(
-    before: ClusterSample, after: ClusterSample, previous: NodeSample | None, current: NodeSample
+    before: ClusterSample, after: ClusterSample, previous: ObservedNode | None, current: ObservedNode
 ) -> Iterator[tuple[str, str]]:
     """Yield a timeline event, as (kind, text), for each change in a node's reachability, failure flags, votes or role.
 
@@ -81,32 +82,34 @@ def _describe_node_changes(
         elif before.nodes:
             yield "joined", f"{current.name} has joined the cluster"
         return
-    yield from _describe_health_changes(after, previous, current)
+    yield from _describe_health_changes(before, after, previous, current)
     yield from _describe_failover_steps(after, previous, current)
 
 
-def _describe_health_changes(after: ClusterSample, previous: NodeSample, current: NodeSample) -> Iterator[tuple[str, str]]:
+def _describe_health_changes(
+    before: ClusterSample, after: ClusterSample, previous: ObservedNode, current: ObservedNode
+) -> Iterator[tuple[str, str]]:
     """Yield an event for each change in whether a node responds, is suspected or is marked as failed."""
-    if previous.is_responding and not current.is_responding:
+    if previous.is_reachable and not current.is_reachable:
         yield "silent", f"{current.name} is not responding"
-    if current.is_responding and not previous.is_responding:
+    if current.is_reachable and not previous.is_reachable:
         yield "responding", f"{current.name} is responding again"
-    if "fail?" in current.flags and not previous.flags & {"fail?", "fail"}:
-        yield (
-            "suspected",
-            f"{current.name} is suspected (PFAIL) by {_format_node(after, current.suspected_by)}",
-        )
-    if "fail" in current.flags and "fail" not in previous.flags:
+    old_flags, flags = before.flags.get(current.id, {}), after.flags.get(current.id, {})
+    if "fail?" in flags and not old_flags:
+        yield "suspected", f"{current.name} is suspected (PFAIL) by {_format_node(after, flags['fail?'])}"
+    if "fail" in flags and "fail" not in old_flags:
         yield "failed", f"{current.name} is marked as failed (FAIL) by a majority"
-    if previous.flags and not current.flags:
+    if old_flags and not flags:
         yield "back", f"{current.name} is no longer flagged as failing"
 
 
-def _describe_failover_steps(after: ClusterSample, previous: NodeSample, current: NodeSample) -> Iterator[tuple[str, str]]:
+def _describe_failover_steps(
+    after: ClusterSample, previous: ObservedNode, current: ObservedNode
+) -> Iterator[tuple[str, str]]:
     """Yield an event if a node has requested or granted votes, has been promoted, or follows another primary."""
-    if previous.is_responding and current.cluster_info.vote_requests > previous.cluster_info.vote_requests:
+    if previous.is_reachable and current.vote_requests > previous.vote_requests:
         yield "election", f"{current.name} requests failover votes"
-    if previous.is_responding and current.cluster_info.votes > previous.cluster_info.votes:
+    if previous.is_reachable and current.votes > previous.votes:
         yield "votes", f"{current.name} grants its vote"
     if current.entry.is_primary and not previous.entry.is_primary:
         slots = after.slot_counts.get(current.entry.id, 0)
@@ -123,19 +126,17 @@ def _describe_cluster_state_changes(before: ClusterSample, after: ClusterSample)
 
     A node that was not responding in `before` is not listed as recovered; `_describe_node_changes` reports that.
     """
-    previous_states = {node: node_sample.cluster_info.state for node, node_sample in before.nodes.items()}
+    previous_states = {node: node_sample.state for node, node_sample in before.nodes.items()}
     changed = [
         (node, node_sample)
         for node, node_sample in after.nodes.items()
-        if node_sample.is_responding and node in before.nodes and node_sample.cluster_info.state != previous_states[node]
+        if node_sample.is_reachable and node in before.nodes and node_sample.state != previous_states[node]
     ]
-    down = [node_sample.name for _, node_sample in changed if node_sample.cluster_info.state != "ok"]
+    down = [node_sample.name for _, node_sample in changed if node_sample.state != "ok"]
     if down:
         yield "clusterdown", f"{_format_subject_and_verb(down, 'reports', 'report')} CLUSTERDOWN"
     recovered = [
-        node_sample.name
-        for node, node_sample in changed
-        if node_sample.cluster_info.state == "ok" and previous_states.get(node)
+        node_sample.name for node, node_sample in changed if node_sample.state == "ok" and previous_states.get(node)
     ]
     if recovered:
         yield "back", f"{_format_subject_and_verb(recovered, 'serves', 'serve')} requests again"
@@ -233,12 +234,12 @@ class WaitTracker:
         """Create an empty record of why each synchronous node is waiting, so that only changes reach the timeline."""
         self._explanations: dict[str, tuple[str, str] | None] = {}
 
-    def on_node_stats(self, at_s: float, sample: ClusterSample, node: str, stats: NodeStats) -> list[LabEvent]:
+    def on_node_stats(self, at_s: float, sample: ClusterSample, node: str, stats: ObservedNode) -> list[LabEvent]:
         """Return a timeline event if `stats` show that the synchronous `node` has a new reason to wait.
 
         Otherwise the list is empty. The event gives the reason and the remedy.
         """
-        explanation = explain_wait(stats.sync_state, [_format_node(sample, other) for other in stats.sync_waiting_for])
+        explanation = explain_wait(stats.sync_mode, [_format_node(sample, other) for other in stats.sync_waiting_for])
         previous = self._explanations.get(node)
         self._explanations[node] = explanation
         if explanation is None or explanation == previous:

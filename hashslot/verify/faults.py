@@ -10,10 +10,18 @@ from msgspec import Struct
 
 from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError
 from hashslot.client.options import ConnectOptions
-from hashslot.client.replies import NodeReplyError
-from hashslot.health.node_status import STATUS_REQUESTS, get_layout, parse_status
-from hashslot.health.observed import NodeEntry, NodesReply
-from hashslot.health.summary import build_observed_cluster
+from hashslot.client.replies import Address, NodeReplyError
+from hashslot.client.waiting import wait_until_async
+from hashslot.formats.host_port import HostPort
+from hashslot.health.observed import (
+    OBSERVATION_REQUESTS,
+    NodeEntry,
+    NodesReply,
+    ObservedNode,
+    merge_observed_nodes,
+    observe_node,
+)
+from hashslot.health.readiness import have_same_roles
 from hashslot.health.verdict import list_obstacles
 from hashslot.local.remote_control.fault_table import FaultOptions
 from hashslot.local.remote_control.local_cluster import LocalCluster
@@ -194,21 +202,27 @@ class FaultRunner:
 
         Returns its topology, or None after ten node timeouts plus 30 seconds.
         """
-        deadline_s = self._workload.elapsed_s + 10 * self._node_timeout_s + 30
-        while self._workload.elapsed_s < deadline_s:
-            with suppress(NoReplyError):
-                statuses = {}
-                for node in self._cluster.nodes:
-                    replies = await self._pool.get_connection(node.address).execute_all(STATUS_REQUESTS, _REQUEST_TIMEOUT_S)
-                    statuses[node.address] = parse_status(replies)
-                observed = build_observed_cluster(statuses)
-                layouts = [get_layout(member.view.nodes.values()) for member in observed.reachable_nodes if member.view]
-                if not list_obstacles(observed) and all(layout == layouts[0] for layout in layouts):
-                    if self.timeline:
-                        self._log("the cluster has recovered")
-                    return observed.seed.view
-            await asyncio.sleep(_POLL_INTERVAL_S)
-        return None
+        nodes: list[ObservedNode] = []
+
+        async def has_recovered() -> bool:
+            """Observe all `nodes` again, and return whether the wait is over."""
+            try:
+                nodes[:] = [await self._observe(node.address) for node in self._cluster.nodes]
+            except NoReplyError:
+                return False
+            do_agree = all(node.is_clustered and have_same_roles(node.known_nodes, nodes[0].known_nodes) for node in nodes)
+            return do_agree and not list_obstacles(merge_observed_nodes(nodes))
+
+        if not await wait_until_async(has_recovered, 10 * self._node_timeout_s + 30, _POLL_INTERVAL_S):
+            return None
+        if self.timeline:
+            self._log("the cluster has recovered")
+        return nodes[0].view
+
+    async def _observe(self, address: Address) -> ObservedNode:
+        """Return the state of the node at `address`. Raises: NoReplyError."""
+        replies = await self._pool.get_connection(address).execute_all(OBSERVATION_REQUESTS, _REQUEST_TIMEOUT_S)
+        return observe_node(HostPort(*address), replies)
 
     async def _execute(self, port: int, *request: str | int) -> Any:
         """Send `request` to the node at `port` and return its reply.

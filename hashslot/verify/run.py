@@ -3,14 +3,15 @@
 import asyncio
 import secrets
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack
 
 from msgspec import Struct
 
 from hashslot.client.asynchronous import AsyncConnection, NoReplyError
 from hashslot.client.options import ConnectOptions
-from hashslot.client.replies import Address, NodeReplyError
-from hashslot.health.observed import parse_nodes_reply
+from hashslot.client.replies import AUTH_HINT, MISSING_PASSWORD, Address
+from hashslot.formats.host_port import HostPort
+from hashslot.health.observed import OBSERVATION_REQUESTS, observe_node
 from hashslot.local.remote_control.local_cluster import LocalCluster
 from hashslot.verify.checker import check_history, find_unverified_keys
 from hashslot.verify.faults import FaultRunner
@@ -109,15 +110,16 @@ async def _discover_nodes(entry: Address, access: ConnectOptions) -> list[Addres
 
     Raises: VerifyError if `entry` is unreachable or rejects the login.
     """
-    connection, addresses = AsyncConnection(entry, access), [entry]
+    connection = AsyncConnection(entry, access)
     try:
-        with suppress(NodeReplyError):  # A standalone server, or a user who may not run CLUSTER NODES.
-            view = parse_nodes_reply((await connection.execute([("CLUSTER", "NODES")], access.timeout_s)).decode())
-            addresses += [(node.host, node.port) for node in view.nodes.values() if node.id != view.myself and node.host]
-            for node in view.nodes.values():
-                access.add_announced_name((node.host, node.port), node.hostname)
+        seed = observe_node(HostPort(*entry), await connection.execute_all(OBSERVATION_REQUESTS, access.timeout_s))
     except NoReplyError as error:
-        raise VerifyError(f"Cannot use {error}. Check the address, and the password and TLS options.") from None
+        advice = "" if AUTH_HINT in str(error) else " Check the address and the TLS options."
+        raise VerifyError(f"Cannot use {error}.{advice}") from None
     finally:
         connection.close()
-    return addresses
+    if seed.error == MISSING_PASSWORD:
+        raise VerifyError(f"Cannot use {seed.name}: {seed.error}.")
+    for node in seed.known_nodes.values():  # A user who may not run CLUSTER NODES sees none.
+        access.add_announced_name((node.host, node.port), node.hostname)
+    return [entry, *((node.host, node.port) for node in seed.known_nodes.values() if node.id != seed.id and node.host)]

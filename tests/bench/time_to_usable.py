@@ -24,7 +24,8 @@ from pathlib import Path
 
 from rich.console import Console
 
-from hashslot.local.probe import StatusProbe
+from hashslot.health import phases
+from hashslot.local.observer import LocalObserver
 from tests.bench.tables import ResultTable, rate_against_target
 from tests.support.first_requests import FIRST_REQUESTS
 from tests.support.processes.ports import find_free_port_range
@@ -36,12 +37,6 @@ _BAR_S = 1.0
 _WAIT_TARGETS = {"a node accepts connections": 1.0, "a node answers": 2.2, "hashslot up --detach": 4.5}
 _FIRST_REQUEST_TARGET_MS = 50
 _SCRIPTS = Path(sys.executable).parent
-
-
-def usable(status: dict[str, str]) -> bool:
-    """Return whether a node's status shows `cluster_state:ok` and, for a replica, a working replication link."""
-    in_sync = status.get("role") == "master" or status.get("master_link_status") == "up"
-    return status.get("cluster_state") == "ok" and in_sync
 
 
 def proportional_memory_kib(pids: list[int]) -> int:
@@ -59,12 +54,9 @@ def measure(root: Path) -> tuple[float, float, int, int]:
     port = find_free_port_range(6)
     began = time.monotonic()
     with UpProcess(port=port, wait=False, interpreter=True, root=root) as cluster:
-        waiting = {one: StatusProbe("127.0.0.1", one) for one in cluster.ports}
+        waiting, observer = list(cluster.ports), LocalObserver()
         while waiting:
-            for one, probe in list(waiting.items()):
-                if usable(probe.fetch_status()):
-                    probe.close()
-                    del waiting[one]
+            waiting = [one for one in waiting if observer.observe(("127.0.0.1", one)).phase != phases.READY]
             time.sleep(0.002)
             if cluster.process.poll() is not None:
                 raise SystemExit(cluster.text())

@@ -56,7 +56,7 @@ def test_tools_import_only_from_lower_ranks() -> None:
 @pytest.mark.parametrize(
     ("text", "is_forbidden"),
     [
-        ("from hashslot.health.node_status import parse_status", False),
+        ("from hashslot.health.observed import observe_node", False),
         ("from hashslot.testing import state", False),
         ("def f():\n    from hashslot.cli.main import main", True),
         ("if TYPE_CHECKING:\n    import hashslot.lab.load", True),

@@ -8,9 +8,8 @@ import msgspec
 from hashslot.admin.remote.connection import AdminError, ErrorReply, NodeUnreachable
 from hashslot.admin.remote.remote_cluster import RemoteCluster
 from hashslot.client.replies import parse_info_fields
-from hashslot.cluster.discarded_keys import DiscardedSet
 from hashslot.gossip.ids import NodeId
-from hashslot.health.discarded import DiscardedListing, StoredSet, sort_for_restore
+from hashslot.health.discarded import DiscardedListing, StoredSet, parse_sets, sort_for_restore
 
 
 def list_sets(cluster: RemoteCluster) -> DiscardedListing:
@@ -33,7 +32,7 @@ def list_sets(cluster: RemoteCluster) -> DiscardedListing:
                 unlisted[node] = reply.text
         else:
             try:
-                sets += [StoredSet(node, msgspec.json.decode(text, type=DiscardedSet)) for text in reply]
+                sets += parse_sets(node, reply)
             except msgspec.DecodeError as error:
                 unlisted[node] = f"its list needs a newer version of this tool ({error})"
     return DiscardedListing(sort_for_restore(sets), unlisted)

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from hashslot.admin.members.membership import require_compatible_servers, send_meet
 from hashslot.admin.remote.connection import AdminConnection, AdminError, ErrorReply, NodeUnreachable
-from hashslot.admin.remote.remote_cluster import RemoteCluster, all_nodes_agree, query_node
+from hashslot.admin.remote.remote_cluster import RemoteCluster, query_node
 from hashslot.admin.remote.results import require_working
 from hashslot.client.options import ConnectOptions
 from hashslot.cluster.slots import expand_ranges
@@ -17,6 +17,7 @@ from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import NodeId
 from hashslot.health.checks import Problem, find_zone_problems
 from hashslot.health.observed import ObservedCluster, ObservedNode
+from hashslot.health.readiness import all_nodes_agree
 from hashslot.placement.layout import PlannedShard, plan_layout
 
 

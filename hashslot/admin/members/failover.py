@@ -6,13 +6,14 @@ from hashslot.admin import display
 from hashslot.admin.moves import resharding
 from hashslot.admin.options import confirm_plan
 from hashslot.admin.remote.connection import AdminError, ErrorReply
-from hashslot.admin.remote.remote_cluster import RemoteCluster, all_nodes_agree, query_node
+from hashslot.admin.remote.remote_cluster import RemoteCluster, query_node
 from hashslot.admin.remote.results import require_working
 from hashslot.client.options import ConnectOptions
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import NodeId
 from hashslot.health.checks import format_slots
 from hashslot.health.observed import ObservedCluster, ObservedNode
+from hashslot.health.readiness import all_nodes_agree
 
 _ATTEMPT_S = 7.0
 """How long to wait for each attempt. A node abandons a manual failover after 5 s, and reports that only in its log."""

@@ -6,9 +6,10 @@ from functools import partial
 
 from hashslot.admin.discarded.discarded_sets import has_no_sets, list_sets
 from hashslot.admin.members.synchronous import fetch_needed_settings
-from hashslot.admin.remote.connection import UNEXPECTED_PASSWORD, AdminConnection, AdminError, ErrorReply, NodeUnreachable
+from hashslot.admin.remote.connection import AdminConnection, AdminError, ErrorReply, NodeUnreachable
 from hashslot.admin.remote.remote_cluster import SETTLE_TIMEOUT_S, RemoteCluster, query_node, reply_to_dict
 from hashslot.admin.remote.results import require_working
+from hashslot.client.replies import UNEXPECTED_PASSWORD
 from hashslot.formats.host_port import HostPort
 from hashslot.formats.sentences import end_sentence
 from hashslot.gossip.ids import BUS_PORT_OFFSET, NodeId

@@ -15,16 +15,21 @@ from typing import Any
 
 from hashslot.client.blocking import BlockingConnection
 from hashslot.client.options import ConnectOptions, TlsOptions, explain_tls_error
-from hashslot.client.replies import NodeReplyError, RequestEncoder, encode_requests, is_connection_refusal, parse_info_fields
+from hashslot.client.replies import (
+    NodeReplyError,
+    RequestEncoder,
+    encode_requests,
+    explain_password_error,
+    is_connection_refusal,
+    parse_info_fields,
+)
+from hashslot.client.waiting import poll
 from hashslot.formats.addresses import ServerAddress, parse_address
 from hashslot.formats.host_port import HostPort
 
-UNEXPECTED_PASSWORD = "it has no password set, but one was given (-a, HASHSLOT_AUTH or REDISCLI_AUTH): omit it"
-AUTH_HINT = "give the cluster's password with -a, or in HASHSLOT_AUTH or REDISCLI_AUTH"
 _USUAL_OPTIONS = re.compile("HASHSLOT_AUTH|--(tls|cacert|cert|insecure)")
 _MAX_PIPELINE = 1024
 """The most requests in flight to one node. More could fill the socket buffers on both sides."""
-_POLL_S = 0.05
 _IDLE_S = 0.9
 """Just below the shortest `timeout` after which a server closes an idle connection."""
 
@@ -149,12 +154,13 @@ class AdminConnection:
 
         Raises: ErrorReply if the node returns an error, or NodeUnreachable if it does not answer.
         """
-        deadline = time.monotonic() + self._connect_options.timeout_s
-        while isinstance(reply := self.execute_many([args], database)[0], ErrorReply):
-            if not reply.text.startswith("LOADING") or time.monotonic() > deadline:
-                raise reply
-            time.sleep(_POLL_S)
-        return reply
+        for _ in poll(self._connect_options.timeout_s):
+            (reply,) = self.execute_many([args], database)
+            if not isinstance(reply, ErrorReply):
+                return reply
+            if not reply.text.startswith("LOADING"):
+                break
+        raise reply
 
     def execute_if_known(self, *args: CommandArg) -> Any:
         """Do as `execute`, but return None if the node lacks the command."""
@@ -291,7 +297,7 @@ class AdminConnection:
         """Return a short explanation of a connection `error`, with a hint at the likely cause."""
         text, uses_tls = str(error), self.uses_tls
         if isinstance(error, NodeReplyError):
-            return _explain_refusal(text)
+            return explain_password_error(text) or text.removeprefix("ERR ")
         if isinstance(error, TimeoutError):
             hint = ": does this port use TLS?" if uses_tls and not self.has_answered else ""
             return f"no answer within {self._connect_options.timeout_s:g} s{hint}"
@@ -326,12 +332,3 @@ class AdminConnection:
         if self._connection is not None:
             self._connection.close()
             self._connection = None
-
-
-def _explain_refusal(text: str) -> str:
-    """Return an explanation of the error `text` with which a node has refused a connection or a login."""
-    if "without any password" in text:
-        return UNEXPECTED_PASSWORD
-    if text.startswith("NOAUTH"):
-        return f"it requires a password: {AUTH_HINT}"
-    return f"it rejected the password: {AUTH_HINT}" if text.startswith("WRONGPASS") else text.removeprefix("ERR ")

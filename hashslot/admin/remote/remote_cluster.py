@@ -10,7 +10,6 @@ the last time, gets only a brief probe, and one for which both hold is not queri
 """
 
 import dataclasses
-import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -26,40 +25,37 @@ from hashslot.admin.remote.databases import (
     count_slot_keys,
     describe_lost_field_ttls,
     list_other_databases,
-    parse_keyspace,
     require_databases,
 )
 from hashslot.admin.remote.own_address import ANNOUNCE_SETTINGS, find_internal_address
 from hashslot.client.options import ConnectOptions
-from hashslot.client.replies import parse_info_fields, reply_to_text
+from hashslot.client.replies import NodeReplyError, reply_to_text
+from hashslot.client.waiting import Deadline, poll, wait_until
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.health.checks import (
     Problem,
     Severity,
-    find_conflicting_claims,
-    find_owner_disagreements,
     find_problems,
-    find_uncovered_slots,
 )
 from hashslot.health.observed import (
+    OBSERVATION_REQUESTS,
     WRITE_SETTINGS,
     NodeEntry,
-    NodesReplyError,
     ObservedCluster,
     ObservedNode,
-    build_observed_node,
     infer_write_error,
+    list_other_members,
     may_hide_write_error,
-    parse_nodes_reply,
+    observe_node,
 )
+from hashslot.health.readiness import all_nodes_agree
 
 SETTLE_TIMEOUT_S = 30.0
 _POLL_S = 0.1
 _PROBE_TIMEOUT_S = 0.5
 _MAX_THREADS = 16
-_CLUSTER_DISABLED = "it is not in cluster mode: start it with cluster-enabled yes"
 
 
 def reply_to_dict(reply: Any) -> dict[str, str]:
@@ -73,28 +69,22 @@ def query_node(connection: AdminConnection) -> ObservedNode:
 
     Raises: NodeUnreachable if it does not answer or is not a cluster node.
     """
-    sections = [("INFO", section) for section in ("replication", "persistence", "server", "cluster")]
-    nodes, *reports = connection.execute_many([("CLUSTER", "NODES"), ("CLUSTER", "INFO"), *sections])
-    if isinstance(nodes, ErrorReply):
-        raise NodeUnreachable(connection.host, _CLUSTER_DISABLED if "support disabled" in nodes.text else nodes.text)
-    try:
-        view = parse_nodes_reply(reply_to_text(nodes))
-    except NodesReplyError as error:
-        raise NodeUnreachable(connection.host, str(error)) from None
-    fields: dict[str, str] = {}
-    for report in reports:
-        if not isinstance(report, ErrorReply):
-            fields |= parse_info_fields(report)
-    member = build_observed_node(connection.host, view, fields)
-    if member.entry.slots and not member.may_hold_replies and may_hide_write_error(fields):
-        member = replace(member, write_error=infer_write_error(fields, _fetch_write_settings(connection)))
-    details = [("DBSIZE",), ("INFO", "keyspace"), ("CONFIG", "GET", ANNOUNCE_SETTINGS)]
-    size, keyspace, settings = [None] * 3 if member.may_hold_replies else connection.execute_many(details)
+    replies = connection.execute_many(OBSERVATION_REQUESTS)
+    replies = [NodeReplyError(reply.text) if isinstance(reply, ErrorReply) else reply for reply in replies]
+    member = observe_node(connection.host, replies)
+    if not member.is_clustered:
+        raise NodeUnreachable(connection.host, member.error)
+    if member.may_hold_replies:
+        return replace(member, keys=None)
+    if member.entry.slots and may_hide_write_error(member):
+        member = replace(member, write_error=infer_write_error(member, _fetch_write_settings(connection)))
+    if member.keys is None:
+        member = replace(member, keys=_count_keys(connection))
+    (settings,) = connection.execute_many([("CONFIG", "GET", ANNOUNCE_SETTINGS)])
     announced = reply_to_dict(settings) if isinstance(settings, list) else {}
-    keys = size + _count_keys_above_database_0(connection, keyspace) if isinstance(size, int) else None
     return replace(
         member,
-        keys=keys,
+        keys=None if member.is_loading else member.keys,
         nodename=announced.get("cluster-announce-human-nodename", ""),
         internal_address=find_internal_address(connection, member.entry, announced),
     )
@@ -109,20 +99,22 @@ def _fetch_write_settings(connection: AdminConnection) -> dict[str, str]:
     return settings
 
 
-def _count_keys_above_database_0(connection: AdminConnection, keyspace: Any) -> int:
-    """Return how many keys the node has outside database 0, given its reply to INFO `keyspace`.
+def _count_keys(connection: AdminConnection) -> int | None:
+    """Return the number of keys of a node that refuses INFO, or None if it refuses DBSIZE too.
 
-    If INFO was refused, DBSIZE is used. If that is refused too, the result is 0, and commands that move keys will refuse to
-    move them.
+    If it hides only its other databases, they count as empty, and commands that move keys will refuse to move theirs.
     """
-    if not isinstance(keyspace, ErrorReply):
-        return sum(keys for database, keys in parse_keyspace(keyspace).items() if database)
+    (size,) = connection.execute_many([("DBSIZE",)])
+    if not isinstance(size, int):
+        return None
     try:
-        return sum(connection.execute("DBSIZE", database=database) for database in list_other_databases(connection))
+        return size + sum(
+            int(connection.execute("DBSIZE", database=database)) for database in list_other_databases(connection)
+        )
     except NodeUnreachable:
         raise
     except AdminError:
-        return 0
+        return size
 
 
 class RemoteCluster:
@@ -177,7 +169,7 @@ class RemoteCluster:
         first = replace(first, entry=self._fill_in_seed_host(first.entry))
         members: dict[NodeId, ObservedNode] = {first.id: self._apply_own_address(first)}
         with ThreadPoolExecutor(_MAX_THREADS) as pool:
-            while unknown := self._find_unvisited(members):
+            while unknown := list_other_members(members.values(), members):
                 known = ObservedCluster(dict(members))
                 for member in pool.map(self._visit_node, unknown, [known.is_reported_down(entry.id) for entry in unknown]):
                     members[member.id] = self._apply_own_address(member)
@@ -202,21 +194,6 @@ class RemoteCluster:
         """
         # A node learns its own address only when it meets another node.
         return entry if entry.host else replace(entry, host=self.connection_to_address(self.seed).resolve_ip())
-
-    def _find_unvisited(self, members: dict[NodeId, ObservedNode]) -> list[NodeEntry]:
-        """Return the CLUSTER NODES entries of the nodes that cluster discovery has yet to query.
-
-        These are the nodes that the already queried `members` know, but that are not in `members` themselves. If
-        several members list a node, the entry with the highest config epoch is used. Nodes in handshake are skipped.
-        """
-        best: dict[NodeId, NodeEntry] = {}
-        for member in members.values():
-            for entry in member.view.nodes.values() if member.view else ():
-                if entry.id in members or not entry.is_member:
-                    continue
-                if entry.id not in best or entry.config_epoch > best[entry.id].config_epoch:
-                    best[entry.id] = entry
-        return list(best.values())
 
     def _visit_node(self, entry: NodeEntry, is_flagged: bool) -> ObservedNode:
         """Query the node that the CLUSTER NODES `entry` describes, and return its state.
@@ -378,15 +355,15 @@ class RemoteCluster:
 
         Raises: AdminError that mentions `description` after `timeout_s` seconds in which `is_progressing` was never true.
         """
-        deadline = time.monotonic() + timeout_s
-        while not condition(self.refresh()):
+        deadline = Deadline(timeout_s)
+        for _ in poll(deadline, _POLL_S):
+            if condition(self.refresh()):
+                return
             if is_progressing is not None and is_progressing(self.observed):
-                deadline = time.monotonic() + timeout_s
-            if time.monotonic() > deadline:
-                raise AdminError(
-                    f"timed out after {timeout_s:g} s waiting for {description}: see `hashslot cluster check {self.seed}`"
-                )
-            time.sleep(_POLL_S)
+                deadline.extend()
+        raise AdminError(
+            f"timed out after {timeout_s:g} s waiting for {description}: see `hashslot cluster check {self.seed}`"
+        )
 
     def wait_until_agreed(self, description: str = "all nodes to agree on the slot owners") -> None:
         """Poll until all reachable nodes know each other and report the same slot owners (`all_nodes_agree`).
@@ -400,24 +377,5 @@ class RemoteCluster:
 
         Unlike in `wait_until_agreed`, a timeout is not an error.
         """
-        deadline = time.monotonic() + timeout_s
-        while not all_nodes_agree(self.observed) and time.monotonic() < deadline:
-            time.sleep(_POLL_S)
-            self.refresh()
-
-
-def all_nodes_agree(observed: ObservedCluster) -> bool:
-    """Return whether all reachable nodes know each other and report the same slot owners.
-
-    If all slots are covered, every node must also report `cluster_state:ok`.
-    """
-    if find_owner_disagreements(observed) or find_conflicting_claims(observed):
-        return False
-    reachable = observed.reachable_nodes
-    all_covered = not find_uncovered_slots(observed)
-    return all(
-        member.view is not None
-        and (member.state == "ok" or not all_covered)
-        and all(other.id in member.view.nodes for other in reachable)
-        for member in reachable
-    )
+        if not all_nodes_agree(self.observed):
+            wait_until(lambda: all_nodes_agree(self.refresh()), timeout_s, _POLL_S)

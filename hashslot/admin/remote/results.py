@@ -4,11 +4,12 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 
 from hashslot.admin.remote.connection import AdminError
-from hashslot.admin.remote.remote_cluster import RemoteCluster, all_nodes_agree
+from hashslot.admin.remote.remote_cluster import RemoteCluster
 from hashslot.client.replies import parse_info_fields
 from hashslot.gossip.ids import NodeId
 from hashslot.health.checks import AOF_ERROR, format_slots
 from hashslot.health.observed import ObservedCluster
+from hashslot.health.readiness import all_nodes_agree
 from hashslot.placement.moves import Move
 
 

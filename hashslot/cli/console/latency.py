@@ -8,6 +8,7 @@ from hashslot.cli.console.connection import ServerUnavailable
 from hashslot.cli.console.session import ConsoleSession
 from hashslot.cli.console.streams import print_line, print_note, write_output
 from hashslot.cli.console.typed_replies import ERROR
+from hashslot.client.replies import AUTH_HINT
 
 _SAMPLE_INTERVAL_S = 0.01
 _RECONNECT_INTERVAL_S = 1.0
@@ -67,7 +68,7 @@ def _time_ping(session: ConsoleSession) -> int:
     reply = connection.execute(b"PING")
     received_ms = int(time.perf_counter() * 1000)
     if reply.kind == ERROR and reply.text.startswith(b"NOAUTH") and not session.options.is_redis_cli:
-        raise ConsoleError(f"PING failed: {reply}")
+        raise ConsoleError(f"PING failed: {reply} To log in, {AUTH_HINT}.")
     return received_ms - sent_ms
 
 

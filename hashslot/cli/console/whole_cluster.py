@@ -15,6 +15,7 @@ from hashslot.cli.console.formatting import format_reply
 from hashslot.cli.console.session import ConsoleSession
 from hashslot.cli.console.streams import print_note, write_output
 from hashslot.cli.console.typed_replies import ERROR, STATUS, TypedReply
+from hashslot.client.replies import AUTH_HINT
 from hashslot.formats.host_port import HostPort
 from hashslot.health.observed import NodeEntry, NodesReplyError, parse_nodes_reply
 
@@ -33,7 +34,7 @@ def list_nodes(session: ConsoleSession) -> list[tuple[Endpoint, NodeEntry]]:
     reply = session.execute([b"CLUSTER", b"NODES"])
     if reply.kind == ERROR:
         if reply.text.startswith(b"NOAUTH"):  # As a reply to MONITOR, this would go unseen into the log.
-            raise ConsoleError(f"{reply} Give the password with HASHSLOT_AUTH or -a.")
+            raise ConsoleError(f"{reply} To log in, {AUTH_HINT}.")
         if reply.text.startswith(b"NOPERM"):
             print_note("-> This user may not run CLUSTER NODES, so the other nodes of any cluster are left out.")
         return []

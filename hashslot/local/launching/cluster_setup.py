@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from hashslot.cluster.startup.nodes_conf import format_nodes_conf
 from hashslot.cluster.topology import PlannedNode, TopologyError, build_saved_state, plan_topology, plan_zones
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, ClientAddress, NodeId
+from hashslot.health.observed import ObservedNode
 from hashslot.local import ports
 from hashslot.local.errors import LaunchError, PortUnavailable
 from hashslot.local.launching import changed_logins, cluster_dir, relocation, replication_mode, tls_setup
@@ -50,7 +51,7 @@ from hashslot.local.launching.protection import (
 from hashslot.local.launching.shared_files import refuse_streams
 from hashslot.local.launching.target_options import fit_to_target
 from hashslot.local.launching.up_line import UpLine, complete_last_line, describe_merge, has_user_file, merge_line
-from hashslot.local.probe import StatusProbe
+from hashslot.local.observer import LocalObserver
 from hashslot.local.records.run_directory import CLUSTER_LOCK_FILE, write_own_record
 from hashslot.node.access.launcher_login import CONTROL_USER
 from hashslot.node.access.user import hash_password
@@ -133,9 +134,14 @@ class ClusterSetup:
         """The arguments of AUTH for logging in to the nodes: the user name and the password, each only if it is set."""
         return list(filter(None, self.credentials))
 
-    def open_probe(self, address: Address) -> StatusProbe:
-        """Return a `StatusProbe` that queries the node at `address` with this cluster's login and TLS settings."""
-        return StatusProbe(address.ip, address.port, self.login, self.tls_context)
+    @property
+    def observer(self) -> LocalObserver:
+        """An observer with this cluster's present login and TLS settings."""
+        return LocalObserver([self.login], self.tls_context)
+
+    def observe(self, address: Address) -> ObservedNode:
+        """Query the node at `address`, and return its state."""
+        return self.observer.observe((address.ip, address.port))
 
     # Preparation ------------------------------------------------------------------------------------------------------
 

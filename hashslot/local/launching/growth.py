@@ -1,7 +1,6 @@
 """Adds the nodes of a larger `hashslot up --nodes` to the running cluster. Performs I/O: processes."""
 
 import subprocess
-from contextlib import closing
 
 from msgspec.structs import replace
 
@@ -34,8 +33,7 @@ def join_new_nodes(setup: ClusterSetup) -> None:
         _run_admin_command(setup, "add-node", child.name, entry.name, "--replica")
     for child in joining:
         child.is_joining = False
-        with closing(setup.open_probe(child.address)) as probe:
-            child.id = probe.fetch_status().get("id", "")
+        child.id = setup.observe(child.address).id
     setup.manifest = replace(setup.manifest, nodes=len(setup.children), last_line=setup.last_line)
     setup.save_manifest()
 

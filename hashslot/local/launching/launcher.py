@@ -21,7 +21,7 @@ from msgspec.structs import replace
 
 from hashslot.formats.host_port import split_host_port
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address
-from hashslot.health.node_status import StatusFields
+from hashslot.health.observed import ObservedNode
 from hashslot.local import ports
 from hashslot.local.errors import LaunchError, ProcessRefused, describe_refused_process
 from hashslot.local.launching import cluster_dir
@@ -246,7 +246,7 @@ class Launcher(NodeSupervisor):
             sys.stdout.flush()
             os._exit(status)
 
-    def wait_until_usable(self, report: Callable[[str], None]) -> dict[str, StatusFields]:
+    def wait_until_usable(self, report: Callable[[str], None]) -> dict[str, ObservedNode]:
         """Start the nodes that `start` has left out, and wait until all are ready. See `ClusterStartup.complete`."""
         startup = ClusterStartup(self.setup, self.start_node, lambda: self.should_stop, report)
         try:

@@ -2,21 +2,18 @@
 
 import os
 import socket
-from collections.abc import Mapping, Sequence
-from contextlib import closing
-from functools import cached_property
+from functools import cached_property, partial
 from typing import TYPE_CHECKING
 
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import Address
-from hashslot.health.node_status import StatusFields, choose_common_target, explain_not_ready, parse_members
+from hashslot.health.observed import ObservedNode
+from hashslot.health.readiness import choose_common_target, explain_not_ready
 from hashslot.local.errors import LaunchError
-from hashslot.local.probe import StatusProbe
 
 if TYPE_CHECKING:
-    import ssl
-
     from hashslot.local.launching.cluster_dir import StoredMember
+    from hashslot.local.launching.cluster_setup import ClusterSetup
 
 
 def format_address(address: Address) -> str:
@@ -24,35 +21,24 @@ def format_address(address: Address) -> str:
     return str(HostPort(address.ip, address.port))
 
 
-def require_admission(name: str, status: StatusFields) -> None:
-    """Raise LaunchError if the `status` of the node `name` shows a rejected login or handshake. Waiting would not help."""
-    if "refusal" in status:
-        raise LaunchError(f"{explain_not_ready(name, status)}.")
+def require_admission(node: ObservedNode) -> ObservedNode:
+    """Return `node`. Raises: LaunchError if it has rejected the login or the TLS handshake. Waiting would not help."""
+    if node.refusal:
+        raise LaunchError(f"{explain_not_ready(node)}.")
+    return node
 
 
 class ReadinessCheck:
     """Polls nodes until each one reports that it is ready."""
 
-    def __init__(
-        self,
-        local: Mapping[Address, int],
-        external: Sequence[StoredMember],
-        login: Sequence[str],
-        tls: ssl.SSLContext | None = None,
-        target_sync_replicas: int = 0,
-    ) -> None:
-        """Set up the polling of the `local` nodes, which the launcher has started with these PIDs, until they are ready.
-
-        `external` are the members that run elsewhere; those that own slots must be listening too. `login` holds the
-        arguments of AUTH, and `tls` is the context to connect with, if any. `target_sync_replicas` is the stored setting.
-        """
-        self._target_sync_replicas = target_sync_replicas
-        self._waiting = {format_address(node): StatusProbe(node.ip, node.port, login, tls) for node in local}
-        self._probes = list(self._waiting.values())
-        self._pids = {format_address(node): pid for node, pid in local.items()}
-        self._external_owners = [node for node in external if node.slot_count]
-        self.statuses: dict[str, StatusFields] = {}
-        """The INFO and CLUSTER INFO fields of each node that is ready, by node name."""
+    def __init__(self, setup: ClusterSetup) -> None:
+        """Set up the polling of the members in `setup`. Those that run elsewhere must be listening if they own slots."""
+        self._setup = setup
+        self._members = [child for child in setup.children if not child.is_joining]
+        self._waiting = list(self._members)
+        self._external_owners = [node for node in setup.external_members if node.slot_count]
+        self.ready_nodes: dict[str, ObservedNode] = {}
+        """The state of each node that is ready, by name."""
         self.is_waiting_for_external_node = False
         """True while the blocker is an external member, which only the user can start."""
 
@@ -73,53 +59,52 @@ class ReadinessCheck:
                 )
             self._external_owners.remove(owner)
         self.is_waiting_for_external_node = False
-        for name, probe in list(self._waiting.items()):
-            status = probe.fetch_status()
-            require_admission(name, status)
-            if reason := self._explain_not_ready(name, status):
+        for child in list(self._waiting):
+            node = require_admission(self._setup.observe(child.address))
+            if reason := self._explain_not_ready(node):
                 return reason
             # Another launcher may have won the port. On Windows, the started process can be a wrapper of the interpreter.
-            if os.name == "posix" and probe.fetch_server_info().get("process_id") != str(self._pids[name]):
-                return f"another server is listening on {name}"
-            self.statuses[name] = status
-            probe.close()
-            del self._waiting[name]
+            if os.name == "posix" and node.pid != child.pid:
+                return f"another server is listening on {child.name}"
+            self.ready_nodes[child.name] = node
+            self._waiting.remove(child)
         return ""
 
-    def fetch_unready_statuses(self) -> dict[str, StatusFields]:
-        """Return, by name, the status of each node that responds and is not known to be ready."""
-        statuses = {name: probe.fetch_status() for name, probe in self._waiting.items()}
-        return {name: status for name, status in statuses.items() if "nodes" in status}
+    def observe_unready_nodes(self) -> list[ObservedNode]:
+        """Return the state of each node that responds and is not known to be ready."""
+        nodes = (self._setup.observe(child.address) for child in self._waiting)
+        return [node for node in nodes if node.is_reachable]
 
-    def take_over(self, name: str) -> None:
-        """Make the node `name`, which `fetch_unready_statuses` has just returned, serve its shard with the data it has."""
-        self._waiting[name].fail_over("TAKEOVER")
-
-    def _explain_not_ready(self, name: str, status: StatusFields) -> str:
-        """Return why the node `name` is not ready, or "". Queries the nodes' settings only if the answer depends on them."""
-        if reason := explain_not_ready(name, status):
+    def _explain_not_ready(self, node: ObservedNode) -> str:
+        """Return why `node` is not ready, or "". Queries the nodes' settings only if the answer depends on them."""
+        if reason := explain_not_ready(node):
             return reason
-        if not explain_not_ready(name, status, self._target_sync_replicas):
+        if not explain_not_ready(node, self._setup.settings.target_sync_replicas):
             return ""
-        return explain_not_ready(name, status, self._common_target)
+        return explain_not_ready(node, self._common_target)
 
     @cached_property
     def _common_target(self) -> int:
         """The size that the in-sync sets can reach, since running nodes may differ from the stored settings."""
-        targets: list[int | None] = [self._target_sync_replicas]
-        for probe in self._probes:
-            with closing(probe):
-                targets.append(probe.fetch_sync_target())
-        return choose_common_target(targets)
+        targets = [self._fetch_sync_target(child.address) for child in self._members]
+        return choose_common_target([self._setup.settings.target_sync_replicas, *targets])
+
+    def _fetch_sync_target(self, address: Address) -> int | None:
+        """Return the `target-sync-replicas` at `address`, 0 if the node is not `sync-eligible`, or None if unknown."""
+        get = partial(self._setup.observer.execute, (address.ip, address.port), "CONFIG", "GET")
+        match get("sync-eligible"), get("target-sync-replicas"):
+            case [[_, eligible], [_, target]]:
+                return int(target) if eligible == b"yes" else 0
+        return None
 
     def _still_owns_slots(self, owner: StoredMember) -> bool:
         """Return whether the cluster member `owner` still owns slots, according to a local node's CLUSTER NODES.
 
         Uses the first local node that responds, and returns True if none does.
         """
-        for probe in self._waiting.values():
-            if (status := probe.fetch_status()) and "nodes" in status:
-                return any(entry.id == owner.id and entry.slots for entry in parse_members(status["nodes"]).values())
+        for child in self._waiting:
+            if known := self._setup.observe(child.address).known_nodes:
+                return any(entry.id == owner.id and entry.slots for entry in known.values())
         return True
 
 

@@ -13,11 +13,10 @@ import json
 import os
 import time
 from collections.abc import Callable
-from contextlib import closing
 from pathlib import Path
 from typing import IO, Literal
 
-from hashslot.health.node_status import StatusFields
+from hashslot.health.observed import ObservedNode
 from hashslot.local.errors import LauncherExited, LaunchError, describe_refused_process
 from hashslot.local.launching import cluster_dir
 from hashslot.local.launching.children import ChildNode, build_node_program, format_node_command
@@ -71,8 +70,8 @@ class RunningLauncher:
             child.pid = pids.get(child.name, 0)
         return pids
 
-    def start_missing_nodes(self, report: Callable[[str], None]) -> dict[str, StatusFields]:
-        """Start or replace the nodes that do not run, and wait until all are ready. Return INFO fields by node name.
+    def start_missing_nodes(self, report: Callable[[str], None]) -> dict[str, ObservedNode]:
+        """Start or replace the nodes that do not run, and wait until all are ready. Return their states by name.
 
         Raises: LaunchError if that fails. The nodes that run are left running.
         """
@@ -82,8 +81,7 @@ class RunningLauncher:
         self.fetch_pids()
         for child in setup.children:
             if child.pid:  # A node that starts with an outdated password would accept it again, and could not replicate.
-                with closing(setup.open_probe(child.address)) as probe:
-                    require_admission(child.name, probe.fetch_status())
+                require_admission(setup.observe(child.address))
             if child.is_lost and child.pid:
                 raise LaunchError(
                     f"{child.name} is running, but {child.directory} is missing. Put that directory back, or stop the "
@@ -97,7 +95,7 @@ class RunningLauncher:
                 self.start_node(child)
         return self.wait_until_ready(report)
 
-    def wait_until_ready(self, report: Callable[[str], None]) -> dict[str, StatusFields]:
+    def wait_until_ready(self, report: Callable[[str], None]) -> dict[str, ObservedNode]:
         """Wait until all nodes are ready, and return their INFO fields by name. See `ClusterStartup.complete`."""
         return ClusterStartup(self._setup, self.start_node, lambda: False, report).complete()
 

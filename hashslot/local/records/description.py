@@ -9,16 +9,17 @@ from hashslot.local.launching.tls_setup import get_client_files
 from hashslot.local.records.run_directory import format_url, resolve_log_path
 
 if TYPE_CHECKING:
+    from hashslot.health.observed import ObservedNode
     from hashslot.local.launching.cluster_setup import ClusterSetup
 
 
-def describe_cluster(setup: ClusterSetup, statuses: dict[str, dict[str, str]], control: Address | None) -> dict[str, Any]:
+def describe_cluster(setup: ClusterSetup, statuses: dict[str, ObservedNode], control: Address | None) -> dict[str, Any]:
     """Return what `hashslot up --json` prints. `control` is the address of the control port, if there is one."""
     first, tls_files = setup.children[0], get_client_files(setup.settings)
     nodes = [
         {
             "host": child.address.ip, "port": child.address.port, "id": child.id, "pid": child.pid,
-            "role": "primary" if statuses[child.name]["role"] == "master" else "replica",
+            "role": "primary" if statuses[child.name].is_primary else "replica",
         }
         for child in setup.children
     ]  # fmt: skip

@@ -11,9 +11,9 @@ from hashslot.client.options import ConnectOptions, StoredLogin, TlsOptions
 from hashslot.health.summary import HealthSummary
 from hashslot.local.launching.children import LOG_FILE, SECRET_FILE
 from hashslot.local.launching.node_options import choose_admin_login, may_restrict_default_user, share_includes
+from hashslot.local.observer import LocalObserver
 from hashslot.local.records.detached import find_detached
 from hashslot.local.records.run_directory import LocalServerError, has_launcher, read_own_record, read_records
-from hashslot.local.survey import survey_health
 from hashslot.node.access.launcher_login import CONTROL_USER
 
 if TYPE_CHECKING:
@@ -174,4 +174,4 @@ def check_health(server: RunningServer, login: Sequence[str] = ()) -> HealthSumm
     logins: list[Sequence[str]] = [(), login] if login else [()]  # Only a node that asks for a password is sent one.
     with suppress(OSError):
         logins.append((CONTROL_USER, Path(server.directory, SECRET_FILE).read_text(encoding="utf-8")))
-    return survey_health([(node.host, node.port) for node in server.nodes], logins, tls)
+    return LocalObserver(logins, tls).check_health((node.host, node.port) for node in server.nodes)

@@ -1,21 +1,17 @@
 """The roles and slot owners of a test cluster: reading them from the nodes, and waiting until the nodes agree on them."""
 
 import itertools
+from collections.abc import Mapping
 from contextlib import suppress
 
-from hashslot.health.node_status import (
-    STATUS_REQUESTS,
-    Layout,
-    are_replicas_online,
-    explain_not_serving,
-    get_layout,
-    parse_members,
-    parse_status,
-)
-from hashslot.health.observed import NodeEntry, NodesReply, parse_nodes_reply
+from hashslot.health.observed import NodeEntry, NodesReply, ObservedNode, parse_nodes_reply
+from hashslot.health.readiness import are_replicas_online, have_same_roles
 from hashslot.local.remote_control.messages import NodeHandle
 from hashslot.testing.parts.group import Key, NodeGroup, wait_until
 from hashslot.testing.parts.topology import GroupTopology
+
+Members = Mapping[str, NodeEntry]
+"""The entries of a CLUSTER NODES reply, by node ID."""
 
 _POLLS_PER_BROADCAST = 4
 _ANNOUNCEMENT_TIMEOUT_S = 2.0
@@ -40,7 +36,7 @@ class ClusterTopology(GroupTopology):
         super().__init__(group)
         self._primary_count = primary_count
         self.shard_count = primary_count
-        self.initial_layout: Layout = {}
+        self.initial_layout: Members = {}
         self.unassigned: dict[int, NodeHandle] = {}
         self.is_reshaped = False
 
@@ -49,7 +45,7 @@ class ClusterTopology(GroupTopology):
         self.shard_count = self._primary_count
         self.is_reshaped = False
         self.unassigned.clear()
-        self.initial_layout = self.fetch_layout(self._group.nodes[0])
+        self.initial_layout = self.fetch_view(self._group.nodes[0])
 
     def mark_reshaped(self) -> None:
         """Note that a shard is being added or removed, an address changed, or a slot unassigned."""
@@ -65,8 +61,8 @@ class ClusterTopology(GroupTopology):
 
     def count_shards(self) -> None:
         """Update `shard_count` after a move, which may have given a shard its first slot or taken its last."""
-        layout = self.fetch_layout(self._group.reachable_nodes[0])
-        self.shard_count = sum(bool(slots) for slots, _ in layout.values())
+        layout = self.fetch_view(self._group.reachable_nodes[0])
+        self.shard_count = sum(bool(entry.slots) for entry in layout.values())
 
     def get_initial_primaries(self) -> list[NodeHandle]:
         """Return the nodes that were primaries when the cluster started, whatever their roles are now."""
@@ -109,11 +105,8 @@ class ClusterTopology(GroupTopology):
 
     def fetch_view(self, node: NodeHandle) -> dict[str, NodeEntry]:
         """Return the parsed CLUSTER NODES output of `node`, keyed by node ID."""
-        return parse_members(self._group.execute([node], ["CLUSTER", "NODES"])[0][0].decode())
-
-    def fetch_layout(self, node: NodeHandle) -> Layout:
-        """Return the slot owners and roles that `node` knows."""
-        return get_layout(self.fetch_view(node).values())
+        view = parse_nodes_reply(self._group.execute([node], ["CLUSTER", "NODES"])[0][0].decode())
+        return {entry.id: entry for entry in view.nodes.values()}
 
     def fetch_primary_views(self) -> dict[NodeHandle, NodesReply]:
         """Return the CLUSTER NODES of each reachable primary. Only a node's own reply has its open slots."""
@@ -128,21 +121,20 @@ class ClusterTopology(GroupTopology):
     def list_fenced(self) -> list[NodeHandle]:
         """Return the reachable synchronous primaries that cannot prove that they have their data, and so do not serve."""
         nodes = self._group.reachable_nodes if self.has_elections else []
-        replies = zip(nodes, self._group.execute(nodes, ["INFO", "replication"]), strict=True)
-        return [node for node, (info,) in replies if b"sync_state:fenced" in info and self.owns_slots(node)]
+        return [node for node, state in zip(nodes, self._group.observe(nodes), strict=True) if _is_fenced(state)]
 
     # Waiting for convergence -------------------------------------------------------------------------------------------
 
-    def wait_for_agreement(self, expected: Layout | None = None) -> None:
+    def wait_for_agreement(self, expected: Members | None = None) -> None:
         """Wait until all reachable nodes report the same slot owners and roles: the `expected` ones, if given."""
         polls = itertools.count(1)
         nodes = self._group.reachable_nodes
 
         def do_views_agree() -> bool:
             """Return whether all nodes report the same layout. After repeated failures, make them gossip at once."""
-            first = expected or self.fetch_layout(nodes[0])
+            first = expected or self.fetch_view(nodes[0])
             for node in nodes if expected else nodes[1:]:
-                if self.fetch_layout(node) != first:
+                if not have_same_roles(self.fetch_view(node), first):
                     nodes.insert(0 if expected else 1, nodes.pop(nodes.index(node)))  # The next poll can stop early.
                     if next(polls) % _POLLS_PER_BROADCAST == 0:
                         self._group.execute(nodes, ["REHEARSE", "TELL"])
@@ -167,7 +159,7 @@ class ClusterTopology(GroupTopology):
         if not self.has_elections or any(group.describe_state(node) != "up" for node in group.nodes) or self.list_fenced():
             return
         wait_until(
-            lambda: all(group.fetch_info(node, "replication").get("sync_state") != "catching-up" for node in group.nodes),
+            lambda: all(state.sync_state != "catching-up" for state in group.observe(group.nodes)),
             "a replica has not joined its in-sync set",
         )
 
@@ -177,13 +169,13 @@ class ClusterTopology(GroupTopology):
         Unreachable nodes, fenced primaries and replicas that the test has made lag are skipped.
         """
         nodes = self._group.reachable_nodes
-        view = self.fetch_view(nodes[0])
-        infos = {node.id: self._group.fetch_info(node, "replication") for node in nodes}
-        following = [node.id for node in nodes if not self.is_lagging(node)]
+        states = self._group.observe(nodes)
+        view = states[0].known_nodes
+        following = [state for node, state in zip(nodes, states, strict=True) if not self.is_lagging(node)]
         return all(
-            are_replicas_online(info, [infos[replica] for replica in following if view[replica].primary == primary])
-            for primary, info in infos.items()
-            if info.get("sync_state") != "fenced"
+            are_replicas_online(primary, [replica for replica in following if view[replica.id].primary == primary.id])
+            for primary in states
+            if primary.sync_state != "fenced"
         )
 
     def is_serving(self) -> bool:
@@ -191,13 +183,11 @@ class ClusterTopology(GroupTopology):
 
         Also returns True if an unreachable or fenced node owns slots, because the cluster cannot recover by waiting then.
         """
-        nodes = self._group.reachable_nodes
-        view = self.fetch_view(nodes[0])
-        if any(view[member.id].slots for member in self._group.nodes if member not in nodes) or self.list_fenced():
+        states = self._group.observe(self._group.reachable_nodes)
+        unreachable = {node.id for node in self._group.nodes} - {node.id for node in self._group.reachable_nodes}
+        if any(entry.slots for entry in states[0].known_nodes.values() if entry.id in unreachable):
             return True
-        return not any(
-            explain_not_serving("", parse_status(replies)) for replies in self._group.execute(nodes, *STATUS_REQUESTS)
-        )
+        return any(map(_is_fenced, states)) or all(state.is_serving for state in states)
 
     def wait_for_client_addresses(self) -> None:
         """Wait until all nodes give clients the addresses that the others have moved to, or announce."""
@@ -232,3 +222,8 @@ class ClusterTopology(GroupTopology):
         missing = [node for node in self._group.nodes if node.id not in listed]
         self._group.execute(missing, ["REHEARSE", "TELL"])
         return not missing
+
+
+def _is_fenced(node: ObservedNode) -> bool:
+    """Return whether `node` owns slots, but cannot prove that it has their data."""
+    return node.sync_state == "fenced" and bool(node.entry.slots)

@@ -1,14 +1,16 @@
 """The nodes of test servers: starting and stopping them, and sending them commands."""
 
 import os
-import time
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from hashslot.client.blocking import BlockingConnectionPool
-from hashslot.client.replies import Request, parse_info_fields
+from hashslot.client.replies import NodeReplyError, Request, parse_info_fields
+from hashslot.client.waiting import poll
+from hashslot.formats.host_port import HostPort
+from hashslot.health.observed import OBSERVATION_REQUESTS, ObservedNode, observe_node
 from hashslot.local.launching.launch_options import LaunchOptions
 from hashslot.local.launching.node_options import REHEARSE_SETTINGS, format_arguments
 from hashslot.local.remote_control.launcher_process import LauncherChannel, LauncherProcess
@@ -16,15 +18,13 @@ from hashslot.local.remote_control.messages import LauncherCommand, LauncherRepl
 from hashslot.local.remote_control.node_processes import NodeProcesses
 from hashslot.node.access.launcher_login import CONTROL_USER
 from hashslot.node.base.system_errors import ADDRESS_IN_USE
-from hashslot.node.net.clock import ticks_ns
 from hashslot.node.rehearse.rehearse_dir import DIRECTORY_NAME, RehearseDirectory
 
 Key = str | bytes
 
 _WAIT_TIMEOUT_S = 30.0
-_FIRST_PAUSE_S = 0.003
-_PAUSE_S_MAX = 0.015
-"""The pauses between polls. Shorter ones would take CPU time from the work that is awaited."""
+_POLL_INTERVAL_S = 0.015
+"""Shorter pauses between polls would take CPU time from the work that is awaited."""
 
 
 class NodeGroup:
@@ -196,6 +196,17 @@ class NodeGroup:
         ports = self.shared_directory.list_used_ports()
         return [node for node in self.nodes if node.port in ports]
 
+    def observe(self, nodes: Iterable[NodeHandle]) -> list[ObservedNode]:
+        """Return the state of each of `nodes`, which may be standalone servers. Raises: OSError if one gives none."""
+        self.require_running()
+        self.needs_full_reset = True
+        addresses = [HostPort(*node.address) for node in nodes]
+        replies = self.connections.execute(addresses, *OBSERVATION_REQUESTS, keeps_errors=True)
+        states = list(map(observe_node, addresses, replies))
+        if errors := [state.error for state in states if not state.is_reachable]:
+            raise NodeReplyError(errors[0])
+        return states
+
     def fetch_info(self, node: NodeHandle, *sections: str) -> dict[str, str]:
         """Return the fields of INFO `sections` on `node`."""
         return parse_info_fields(self.execute([node], ["INFO", *sections])[0][0])
@@ -216,16 +227,11 @@ def wait_until(condition: Callable[[], bool], message: str, timeout_s: float = _
 
     Raises: TimeoutError with `message` after `timeout_s`.
     """
-    deadline_ns = ticks_ns() + timeout_s * 1e9  # Unlike `time.monotonic`, freezegun does not stop this clock.
     last_error = ""
-    pause_s = _FIRST_PAUSE_S
-    while True:
+    for _ in poll(timeout_s, _POLL_INTERVAL_S):
         try:
             if condition():
                 return
         except OSError as error:
             last_error = f" ({error})"
-        if ticks_ns() > deadline_ns:
-            raise TimeoutError(message + last_error)
-        time.sleep(pause_s)
-        pause_s = min(1.5 * pause_s, _PAUSE_S_MAX)
+    raise TimeoutError(message + last_error)

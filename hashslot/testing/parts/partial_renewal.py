@@ -5,10 +5,9 @@ shard that has changed. These primaries start with a higher epoch, so that their
 """
 
 from hashslot.client.replies import parse_info_fields
-from hashslot.health.node_status import Layout
 from hashslot.local.remote_control.faults import NodeConditions
 from hashslot.local.remote_control.messages import LauncherCommand, NodeHandle
-from hashslot.testing.parts.cluster_topology import RENEWAL_TIMEOUT_S, ClusterTopology
+from hashslot.testing.parts.cluster_topology import RENEWAL_TIMEOUT_S, ClusterTopology, Members
 from hashslot.testing.parts.group import NodeGroup, wait_until
 
 
@@ -31,11 +30,12 @@ class PartialRenewal:
         intact = [node for node in self._group.reachable_nodes if node.pid == initial_pids[node.number]]
         if not intact or self._has_open_slot(intact):
             return []
-        layout = self._topology.fetch_layout(intact[0])
+        layout = self._topology.fetch_view(intact[0])
         if not self._has_each_shard_its_slots(layout):
             return []
         initial = self._topology.initial_layout
-        changed = [node for node in self._group.nodes if node not in intact or layout.get(node.id) != initial[node.id]]
+        unchanged = [node for node in intact if node.id in layout and layout[node.id].role == initial[node.id].role]
+        changed = [node for node in self._group.nodes if node not in unchanged]
         restarted_ids = {self._get_initial_primary_id(node.id) for node in changed}
         return [node for node in intact if node.id not in restarted_ids]
 
@@ -43,22 +43,17 @@ class PartialRenewal:
         """Return whether one of `nodes` is importing or migrating a slot, which CLUSTER NODES shows in brackets."""
         return any(b"[" in view for (view,) in self._group.execute(nodes, ["CLUSTER", "NODES"]))
 
-    def _has_each_shard_its_slots(self, layout: Layout) -> bool:
+    def _has_each_shard_its_slots(self, layout: Members) -> bool:
         """Return whether each shard has its initial slots in `layout`. No epoch takes back slots that were handed over."""
         initial = self._topology.initial_layout
-        if sorted(slots for slots, _ in layout.values()) != sorted(slots for slots, _ in initial.values()):
+        if sorted(entry.slots for entry in layout.values()) != sorted(entry.slots for entry in initial.values()):
             return False
-        for node_id, (slots, _) in layout.items():
-            if slots and node_id in initial:
-                initial_slots, _ = initial[self._get_initial_primary_id(node_id)]
-                if slots != initial_slots:
-                    return False
-        return True
+        owners = [entry for entry in layout.values() if entry.slots and entry.id in initial]
+        return all(owner.slots == initial[self._get_initial_primary_id(owner.id)].slots for owner in owners)
 
     def _get_initial_primary_id(self, node_id: str) -> str:
         """Return the ID of the node that started as the primary of the shard of `node_id`."""
-        _, primary_id = self._topology.initial_layout[node_id]
-        return primary_id or node_id
+        return self._topology.initial_layout[node_id].primary or node_id
 
     def restart_others(self, kept: list[NodeHandle]) -> list[NodeHandle]:
         """End the faults of the nodes `kept`, restart all others, and return those once they have loaded their data."""
@@ -81,7 +76,7 @@ class PartialRenewal:
         is skipped if its initial primary has become a replica.
         """
         for node in kept:
-            if primary_id := self._topology.initial_layout[node.id][1]:
+            if primary_id := self._topology.initial_layout[node.id].primary:
                 view = self._topology.fetch_view(node)
                 if view[node.id].slots and view[primary_id].is_primary:
                     self._group.execute(

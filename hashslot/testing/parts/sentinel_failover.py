@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 
 from hashslot.client.replies import Request
-from hashslot.health.node_status import are_replicas_online
+from hashslot.health.readiness import are_replicas_online
 from hashslot.local.remote_control.messages import NodeHandle
 from hashslot.testing.parts.failover import FailoverPolicy
 from hashslot.testing.parts.group import NodeGroup, wait_until
@@ -187,5 +187,5 @@ class SentinelFailover(FailoverPolicy):
 
     def _are_in_sync(self, replicas: list[NodeHandle]) -> bool:
         """Return whether all `replicas` have their link up, and the primary counts them as online."""
-        primary, *others = (self._group.fetch_info(node, "replication") for node in (self._topology.primary, *replicas))
+        primary, *others = self._group.observe([self._topology.primary, *replicas])
         return are_replicas_online(primary, others)

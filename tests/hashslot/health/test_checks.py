@@ -68,7 +68,7 @@ def test_replica_problems_are_reported() -> None:
 )
 def test_problems_of_a_synchronous_shard_are_reported(state: str, warnings: tuple[str, ...], expected: set) -> None:
     members = dict(healthy_cluster().observe().members)
-    members[A] = replace(members[A], sync_state=state, sync_warnings=warnings)
+    members[A] = replace(members[A], sync_mode=state, sync_warnings=warnings)
     assert {(item.kind, item.severity) for item in find_problems(ObservedCluster(members))} == expected
 
 
@@ -77,7 +77,7 @@ def test_problems_of_a_synchronous_shard_are_reported(state: str, warnings: tupl
 )
 def test_waiting_node_is_reported_with_the_nodes_that_it_waits_for(state: str, remedy: str) -> None:
     members = dict(healthy_cluster().observe().members)
-    members[A] = replace(members[A], sync_state=state, sync_waiting_for=(C,))
+    members[A] = replace(members[A], sync_mode=state, sync_waiting_for=(C,))
     (problem,) = find_problems(ObservedCluster(members))
     assert members[C].name in problem.text and remedy in problem.advice and problem.severity is Severity.ERROR
 

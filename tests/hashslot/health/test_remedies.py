@@ -3,6 +3,7 @@
 import pytest
 
 from hashslot.health.summary import summarize_health
+from tests.support.fakes.observed_node import observe_fields
 
 SLOTS = {1: "0-99", 2: "100-199", 3: "200-16383"}
 PRIMARIES = {4: 1, 5: 1}
@@ -29,7 +30,9 @@ def build_status(own_port, flagged=(), known=PORTS):
 def summarize(down=(), fields=None, *, is_flagged=True):
     flagged = down if is_flagged else ()
     running = [port for port in PORTS if port not in down]
-    return summarize_health({("h", port): build_status(port, flagged) | (fields or {}).get(port, {}) for port in running})
+    return summarize_health(
+        [observe_fields(port, build_status(port, flagged) | (fields or {}).get(port, {})) for port in running]
+    )
 
 
 @pytest.mark.parametrize(
@@ -84,8 +87,8 @@ def test_healthy_cluster_has_no_remedy():
 
 @pytest.mark.parametrize("status", [{}, build_status(5, known=[5])], ids=["stopped", "running"])
 def test_removed_node_is_not_counted(status):
-    statuses = {("h", port): build_status(port, known=PORTS[:-1]) for port in PORTS[:-1]}
-    summary = summarize_health({("h", 5): status} | statuses)
+    others = [observe_fields(port, build_status(port, known=PORTS[:-1])) for port in PORTS[:-1]]
+    summary = summarize_health([observe_fields(5, status), *others])
     assert (summary.health, summary.removed) == ("healthy", [("h", 5)])
 
 

@@ -2,12 +2,12 @@
 
 import pytest
 
-from hashslot.formats.host_port import HostPort
 from hashslot.health.checks import find_problems, has_errors
 from hashslot.health.discarded import DiscardedListing
-from hashslot.health.observed import ObservedCluster, build_observed_node, parse_nodes_reply
+from hashslot.health.observed import ObservedCluster
 from hashslot.health.setting_differences import find_setting_differences, find_weak_storage
 from hashslot.health.verdict import judge_cluster, list_obstacles
+from tests.support.fakes.observed_node import observe_fields
 
 A, B, C = "a" * 40, "b" * 40, "c" * 40
 LINES = {A: "master - 0 0 1 connected 0-99", B: f"slave {A} 0 0 1 connected", C: "master - 0 0 2 connected 100-16383"}
@@ -18,7 +18,7 @@ def observe(fields):
     for port, node in enumerate(LINES, 1):
         lines = [f"{each} h:{at}@9 {'myself,' * (each == node)}{LINES[each]}" for at, each in enumerate(LINES, 1)]
         info = {"cluster_state": "ok", **({"role": "slave", "master_link_status": "up"} if node == B else {})}
-        members[node] = build_observed_node(HostPort("h", port), parse_nodes_reply("\n".join(lines)), info | fields)
+        members[node] = observe_fields(port, {"nodes": "\n".join(lines)} | info | fields)
     return ObservedCluster(members)
 
 
@@ -76,3 +76,20 @@ def test_files_with_lost_writes_are_an_error_that_keeps_no_tool_waiting():
     assert verdict.health == "degraded" and has_errors(verdict.problems)
     assert {"lost-writes", "set-aside"} & {problem.kind for problem in verdict.problems} == {"lost-writes"}
     assert not verdict.remedies and not list_obstacles(observed)
+
+
+@pytest.mark.parametrize("loading", [A, B])
+def test_loading_node_is_not_blamed_for_its_bus_port_or_its_link(loading):
+    def list_problems(fields):
+        members = {}
+        for port, node in enumerate(LINES, 1):
+            flags = {each: "myself," if each == node else "fail," if each == loading else "" for each in LINES}
+            lines = [f"{each} h:{at}@9 {flags[each]}{LINES[each]}" for at, each in enumerate(LINES, 1)]
+            link = {"role": "slave", "master_link_status": "down"} if node == B else {}
+            members[node] = observe_fields(port, {"nodes": "\n".join(lines)} | link | (fields if node == loading else {}))
+        return find_problems(ObservedCluster(members))
+
+    advice = " ".join(problem.advice for problem in list_problems({}))
+    assert "bus port" in advice and "masterauth" in advice
+    problems = [problem for problem in list_problems({"loading": "1"}) if problem.kind in ("failed", "link", "loading")]
+    assert len(problems) == 3 and not has_errors(problems) and not any(problem.advice for problem in problems)

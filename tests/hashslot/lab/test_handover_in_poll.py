@@ -1,8 +1,8 @@
 """A poll that sees the source of a move after the handover, and its target before."""
 
-from hashslot.health.observed import parse_nodes_reply
-from hashslot.lab.samples import ClusterInfoSample, ClusterSample, build_sample
+from hashslot.lab.samples import ClusterSample, build_sample
 from hashslot.lab.timeline import find_owner_changes
+from tests.hashslot.lab.samples import observe_view
 
 SOURCE, TARGET = "a" * 40, "b" * 40
 BEFORE, AFTER, DELETED = ("0-99", "100-16383"), ("0-98", "99-16383"), ("0-98", "100-16383")
@@ -15,7 +15,7 @@ def poll(previous, source_view, target_view):
             f"{node} 127.0.0.1:{port}@1{port} {'myself,' if node == myself else ''}master - 0 0 {port} connected {slots}"
             for node, port, slots in zip((SOURCE, TARGET), (7000, 7001), view, strict=True)
         ]
-        replies.append((parse_nodes_reply("\n".join(lines)), ClusterInfoSample("ok")))
+        replies.append(observe_view("\n".join(lines)))
     return build_sample(previous.at_s + 1, replies, previous)
 
 

@@ -11,12 +11,12 @@ from rich.console import Console
 from hashslot.lab.cache_stats import CacheMeasurement, CacheTracker, judge_new_shard
 from hashslot.lab.load import LoadGenerator
 from hashslot.lab.load_spec import LoadSpec
-from hashslot.lab.samples import NodeStats
 from hashslot.lab.terminal import TerminalView
 from tests.hashslot.lab.fake_nodes import FIRST, FakeNodes
 from tests.hashslot.lab.pages import LabClient, start_lab
+from tests.hashslot.lab.samples import make_stats
 
-LIMITED = NodeStats(requests=9000, hits=5000, misses=1000, evictions=700, maxmemory=1, maxmemory_policy="allkeys-lru")
+LIMITED = make_stats(requests=9000, hits=5000, misses=1000, evictions=700, maxmemory=1, maxmemory_policy="allkeys-lru")
 
 
 def test_only_recent_changes_of_the_counters_count() -> None:

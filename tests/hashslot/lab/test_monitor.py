@@ -144,7 +144,7 @@ def test_silent_node_does_not_hold_up_a_sample_and_its_slow_reply_still_counts()
         (7000, "role:master loading:1", False),
         (7001, "role:master sync_state:active", False),
         (7002, "role:slave master_link_status:down", False),
-        (7002, "role:master", False),  # From before it became a replica.
+        (7002, "role:master", False),  # It does not know its primary's address yet.
     ],
 )
 def test_lab_waits_for_the_same_problems_as_the_other_tools(port: int, info: str, is_ready: bool) -> None:

@@ -10,11 +10,10 @@ import pytest
 from hashslot.lab import web
 from hashslot.lab.actions import ACTIONS
 from hashslot.lab.metrics import LabMetrics
-from hashslot.lab.samples import NodeStats
 from hashslot.lab.timeline import LabEvent
 from hashslot.lab.web import FrameBroadcaster, LabHttpServer
 from tests.hashslot.lab.pages import LAPTOP, PHONE, check_first_screen, open_page, start_lab
-from tests.hashslot.lab.samples import FIRST, HEALTHY, A, B, C, make_sample
+from tests.hashslot.lab.samples import FIRST, HEALTHY, A, B, C, make_sample, make_stats
 from tests.support.tools import ROOT
 
 pytestmark = pytest.mark.real
@@ -94,15 +93,15 @@ def test_failure_fits_the_first_screen_and_is_accessible(browser: Any, color_sch
 
 def test_links_show_lag_in_sync_state_and_partitions(browser: Any) -> None:
     with open_fake_lab(browser) as (lab, page):
-        lab.metrics.on_node_stats(1.0, C, NodeStats(offset=500, link="up"), 0)
+        lab.metrics.on_node_stats(1.0, C, make_stats(offset=500, link_status="up"))
         for stats, faults, expected in (
-            (NodeStats(offset=2000), {}, "async · lag 1.5 kB"),
-            (NodeStats(sync_state="active", sync_replica_ids=(C,)), {}, "in sync"),
-            (NodeStats(sync_state="active"), {"cut_links": [[A, C]]}, "link cut · out of sync"),
-            (NodeStats(offset=700), {"lagging": [C]}, "lagging · lag 200 B"),
-            (NodeStats(offset=600), {"partitioned": [A]}, "link cut · lag 100 B"),
+            (make_stats(offset=2000), {}, "async · lag 1.5 kB"),
+            (make_stats(sync_mode="active", sync_replica_ids=(C,)), {}, "in sync"),
+            (make_stats(sync_mode="active"), {"cut_links": [[A, C]]}, "link cut · out of sync"),
+            (make_stats(offset=700), {"lagging": [C]}, "lagging · lag 200 B"),
+            (make_stats(offset=600), {"partitioned": [A]}, "link cut · lag 100 B"),
         ):
-            lab.metrics.on_node_stats(1.0, A, stats, 0)
+            lab.metrics.on_node_stats(1.0, A, stats)
             lab.publish(FIRST, faults=faults)
             page.locator(".link").get_by_text(expected, exact=True).wait_for()
         assert page.locator(".node.partitioned .detail").all_inner_texts() == ["partitioned"]
@@ -134,7 +133,7 @@ def test_selected_slot_and_buttons_follow_the_cluster(browser: Any) -> None:
 def test_zone_can_be_selected_and_a_long_action_shows_its_step(browser: Any) -> None:
     with open_fake_lab(browser) as (lab, page):
         for node, zone in ((A, "zone-1"), (B, "<i>2"), (C, "<i>2")):
-            lab.metrics.on_node_stats(1.0, node, NodeStats(zone=zone), 0)
+            lab.metrics.on_node_stats(1.0, node, make_stats(zone=zone))
         lab.publish(FIRST, faults={"slow": [[A, 50, False]]}, activity="Starting a primary")
         page.locator("#activity", has_text="Starting a primary").wait_for()
         assert read_node(page, A) == ["7000", "primary · zone-1", "slow link +50\N{NO-BREAK SPACE}ms"]

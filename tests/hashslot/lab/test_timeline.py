@@ -7,21 +7,15 @@ from types import SimpleNamespace
 import pytest
 from rich.console import Console
 
-from hashslot.health.observed import parse_nodes_reply
 from hashslot.lab.metrics import LabMetrics
-from hashslot.lab.samples import (
-    ClusterInfoSample,
-    ClusterSample,
-    NodeStats,
-    build_sample,
-    parse_cluster_info,
-    parse_node_stats,
-    parse_slot_migrations,
-)
+from hashslot.lab.samples import ClusterSample, build_sample, parse_slot_migrations
 from hashslot.lab.shards import ShardTracker
 from hashslot.lab.terminal import TerminalView
 from hashslot.lab.timeline import LabEvent, OutageTracker, RedirectTracker, WaitTracker, detect_events, find_owner_changes
-from tests.hashslot.lab.samples import FIRST, HEALTHY, OK, A, B, C, format_cluster_nodes, make_sample
+from tests.hashslot.lab.samples import FIRST, HEALTHY, A, B, C, format_cluster_nodes, make_sample, make_stats, observe_view
+from tests.support.fakes.observed_node import observe_fields
+
+VOTED, ASKED = {"cluster_stats_messages_auth-ack_sent": "1"}, {"cluster_stats_messages_auth-req_sent": "1"}
 
 
 def format_events(found: list[LabEvent]) -> list[str]:
@@ -32,16 +26,14 @@ def test_first_sample_produces_no_events() -> None:
     assert detect_events(ClusterSample(0.0), FIRST) == []
     assert FIRST.slot_counts == {A: 10_000, B: 6384}
     assert FIRST.ranges == [(0, 9999, A), (10_000, 16_383, B)]
-    assert [item.state for item in FIRST.nodes.values()] == ["up"] * 3
+    assert list(map(FIRST.describe_state, FIRST.nodes)) == ["up"] * 3
 
 
 def test_failover_events_appear_in_order() -> None:
     silent = make_sample(2.0, HEALTHY, FIRST, silent=A)
     assert format_events(detect_events(FIRST, silent)) == ["silent: 127.0.0.1:7000 is not responding"]
     failed = {**HEALTHY, A: "master,fail - 0 0 1 disconnected 0-9999"}
-    voting = make_sample(
-        3.0, failed, silent, silent=A, b=ClusterInfoSample("ok", votes=1), c=ClusterInfoSample("ok", vote_requests=1)
-    )
+    voting = make_sample(3.0, failed, silent, silent=A, b=VOTED, c=ASKED)
     assert format_events(detect_events(silent, voting)) == [
         "failed: 127.0.0.1:7000 is marked as failed (FAIL) by a majority",
         "votes: 127.0.0.1:7002 requests failover votes", "votes: 127.0.0.1:7001 grants its vote",
@@ -49,9 +41,7 @@ def test_failover_events_appear_in_order() -> None:
     elected = {
         A: "master,fail - 0 0 1 disconnected", B: HEALTHY[B], C: "master - 0 0 5 connected 0-9999"
     }  # fmt: skip
-    after = make_sample(
-        4.0, elected, voting, silent=A, b=ClusterInfoSample("ok", votes=1), c=ClusterInfoSample("ok", vote_requests=1)
-    )
+    after = make_sample(4.0, elected, voting, silent=A, b=VOTED, c=ASKED)
     assert format_events(detect_events(voting, after)) == [
         "elected: 127.0.0.1:7002 is promoted to primary, with 10,000 slots and epoch 5",
     ]
@@ -81,14 +71,14 @@ def test_suspicion_names_the_reporter_and_ignores_partitioned_nodes() -> None:
         B: format_cluster_nodes(B, {**HEALTHY, A: doubts[A]}),
         C: format_cluster_nodes(C, HEALTHY),
     }
-    both = build_sample(2.0, [(parse_nodes_reply(text), OK) for text in views.values()], FIRST)
+    both = build_sample(2.0, [observe_view(text) for text in views.values()], FIRST)
     assert format_events(detect_events(FIRST, both)) == [
         "suspected: 127.0.0.1:7000 is suspected (PFAIL) by 127.0.0.1:7001",
         "suspected: 127.0.0.1:7001 is suspected (PFAIL) by 127.0.0.1:7000",
     ]
     views[B] = format_cluster_nodes(B, {**HEALTHY, A: "master,fail - 0 0 1 connected 0-9999"})
-    decided = build_sample(3.0, [(parse_nodes_reply(text), OK) for text in views.values()], both)
-    assert [item.state for item in decided.nodes.values()] == ["failed", "up", "up"] and decided.nodes[A].is_responding
+    decided = build_sample(3.0, [observe_view(text) for text in views.values()], both)
+    assert list(map(decided.describe_state, decided.nodes)) == ["failed", "up", "up"] and decided.nodes[A].is_reachable
 
 
 def test_removed_node_is_dropped_even_if_it_responds() -> None:
@@ -98,7 +88,7 @@ def test_removed_node_is_dropped_even_if_it_responds() -> None:
         format_cluster_nodes(B, two),
         format_cluster_nodes(C, {C: "master - 0 0 0 connected"}),
     ]
-    answers = [(parse_nodes_reply(text), OK) for text in views]
+    answers = [observe_view(text) for text in views]
     after = build_sample(2.0, answers, FIRST)
     assert format_events(detect_events(FIRST, after)) == ["left: 127.0.0.1:7002 has left the cluster"]
     assert build_sample(2.0, answers[2:], ClusterSample(0.0)).nodes.keys() == {C}, "a cluster of one node is one"
@@ -141,7 +131,7 @@ def test_last_outage_is_the_longest_of_those_that_overlap() -> None:
 
 def test_outages_of_different_lengths_are_reported_separately() -> None:
     """With cluster-require-full-coverage, nodes refuse all slots while any slot has no owner."""
-    metrics, down = LabMetrics(), ClusterInfoSample("fail")
+    metrics, down = LabMetrics(), {"cluster_state": "fail"}
     silent = make_sample(1.0, HEALTHY, FIRST, silent=A)
     for _ in range(2):
         metrics.on_sample(FIRST, silent)
@@ -162,7 +152,7 @@ def test_outages_of_different_lengths_are_reported_separately() -> None:
 
 def test_topology_is_kept_when_no_node_responds() -> None:
     gone = build_sample(9.0, [], FIRST)
-    assert [item.state for item in gone.nodes.values()] == ["silent"] * 3 and gone.slot_counts == FIRST.slot_counts
+    assert list(map(gone.describe_state, gone.nodes)) == ["silent"] * 3 and gone.slot_counts == FIRST.slot_counts
 
 
 def test_migrating_slots_and_moved_keys_are_reported() -> None:
@@ -187,7 +177,7 @@ def test_atomic_migrations_are_parsed_in_both_formats() -> None:
         replies = [{**job, "state": ended, "slot_ranges": "9-9", "slots": "9-9"}, {**job, "operation": gets}, job]
         result = parse_slot_migrations([[word.encode() for pair in item.items() for word in pair] for item in replies])
         assert result == dict.fromkeys((5, 20, 21), (A, B))
-    answers = [(parse_nodes_reply(format_cluster_nodes(node, HEALTHY)), OK) for node in HEALTHY]
+    answers = [observe_view(format_cluster_nodes(node, HEALTHY)) for node in HEALTHY]
     moving = build_sample(2.0, answers, FIRST, {**result, 12_000: (A, B)})
     assert format_events(detect_events(FIRST, moving)) == [
         "moving: slots 5, 20-21 (3) migrating from 127.0.0.1:7000 to 127.0.0.1:7001"
@@ -229,16 +219,16 @@ def test_terminal_view_keeps_the_brackets_of_ipv6_addresses() -> None:
 
 def test_rates_come_from_consecutive_polls_and_skip_restarts() -> None:
     metrics = LabMetrics()
-    metrics.on_node_stats(1.0, A, NodeStats(requests=1000, cpu_s=1.0, offset=500), 0)
-    metrics.on_node_stats(3.0, A, NodeStats(requests=5000, cpu_s=1.5, offset=900), 4000)
-    metrics.on_node_stats(1.0, B, NodeStats(), 0)
-    metrics.on_node_stats(3.0, B, NodeStats(), 0)
-    metrics.on_node_stats(3.0, C, NodeStats(offset=850), 0)
+    metrics.on_node_stats(1.0, A, make_stats(requests=1000, cpu_s=1.0, offset=500))
+    metrics.on_node_stats(3.0, A, make_stats(requests=5000, cpu_s=1.5, offset=900, bus_bytes=4000))
+    metrics.on_node_stats(1.0, B, make_stats())
+    metrics.on_node_stats(3.0, B, make_stats())
+    metrics.on_node_stats(3.0, C, make_stats(offset=850))
     frame = metrics.build_frame(FIRST, [], False)
     node = frame["nodes"][0]
     assert (node["requests"], node["cpu"], node["lag"], frame["nodes"][2]["lag"]) == (2000, 25.0, 0, 50)
     assert frame["figures"]["largest_to_mean"] == 2.0 and frame["figures"]["bus_bytes"] is None
-    metrics.on_node_stats(4.0, A, NodeStats(requests=10), 10)
+    metrics.on_node_stats(4.0, A, make_stats(requests=10))
     assert metrics.build_frame(FIRST, [], False)["nodes"][0]["requests"] == 0
 
 
@@ -247,7 +237,7 @@ def test_rates_start_again_with_a_new_process_or_role(change: dict[str, str]) ->
     metrics, rates = LabMetrics(), []
     first = {"run_id": "1", "role": "slave", "loading": "1", "master_link_status": "down"}
     for at_s, fields, requests in ((1, first, 10), (2, first | change, 6000), (3, first | change, 6500)):
-        metrics.on_node_stats(at_s, A, parse_node_stats(fields | {"total_commands_processed": str(requests)}, 0), 0)
+        metrics.on_node_stats(at_s, A, observe_fields(1, fields | {"total_commands_processed": str(requests)}))
         rates.append(metrics.build_frame(FIRST, [], False)["nodes"][0]["requests"])
     assert rates == [0, 0, 500]
 
@@ -255,7 +245,7 @@ def test_rates_start_again_with_a_new_process_or_role(change: dict[str, str]) ->
 def test_total_of_a_new_owner_or_process_is_not_taken_for_recent_load() -> None:
     metrics, peaks = LabMetrics(), []
     for owner, run_id, total in ((A, "1", 50), (C, "1", 9000), (C, "1", 9060), (C, "2", 20_000), (C, "2", 20_070)):
-        metrics.on_node_stats(1.0, owner, NodeStats(period=(run_id,)), 0)
+        metrics.on_node_stats(1.0, owner, make_stats(run_id=run_id))
         metrics.on_slot_stats(4, 1, total, owner)
         peaks.append(metrics.build_frame(FIRST, [], True)["heat_max"])
     assert peaks == [50, 50, 60, 60, 70]
@@ -270,8 +260,8 @@ def test_added_shard_gets_the_next_number_although_its_replica_has_joined_first(
 
 
 def test_node_with_a_new_id_at_the_same_address_has_not_left() -> None:
-    view = parse_nodes_reply(format_cluster_nodes(A, HEALTHY).replace(C, "d" * 40))
-    events = format_events(detect_events(FIRST, build_sample(2.0, [(view, OK)], FIRST)))
+    node = observe_view(format_cluster_nodes(A, HEALTHY).replace(C, "d" * 40))
+    events = format_events(detect_events(FIRST, build_sample(2.0, [node], FIRST)))
     assert "joined: 127.0.0.1:7002 is a new node, with another ID" in events
     assert not any("has left" in event for event in events)
 
@@ -291,23 +281,26 @@ def test_heat_map_uses_key_counts_until_request_bytes_are_reported() -> None:
 def test_info_fields_are_parsed() -> None:
     offsets = {"slave_repl_offset": "70", "master_repl_offset": "60"}
     info = {"role": "slave", "used_cpu_user": "1.5", "used_cpu_sys": "?", **offsets}
-    assert parse_node_stats({**info, "redis_version": "7.0.15", "master_link_status": "up"}, 3) == NodeStats(
-        keys=3, cpu_s=1.5, offset=70, link="up", server="redis 7.0.15", period=("slave", "up")
-    )
-    assert parse_cluster_info({"cluster_state": "ok"}) == OK
-    assert parse_cluster_info({"cluster_stats_bytes_sent": "9"}).bus_bytes == 9
+    node = observe_fields(1, {**info, "redis_version": "7.0.15", "master_link_status": "up", "# Keyspace\r\ndb0": "keys=3"})
+    assert (node.keys, node.cpu_s, node.offset, node.link_status, node.server) == (3, 1.5, 70, "up", "redis 7.0.15")
+    assert (node.bus_bytes, observe_fields(1, {"cluster_stats_bytes_sent": "9"}).bus_bytes) == (None, 9)
+
+
+@pytest.mark.parametrize("fields", [{"loading": "1"}, {"sync_state": "pending"}, {"cluster_state": "fail"}])
+def test_slots_are_unserved_whenever_the_other_tools_say_that_their_owner_does_not_serve(fields: dict[str, str]) -> None:
+    assert make_sample(2.0, HEALTHY, FIRST, a=fields).unserved_ranges == [(0, 9999)]
 
 
 def test_waiting_shard_is_reported_once_with_its_remedy() -> None:
-    waits, stats = WaitTracker(), parse_node_stats({"sync_state": "catching-up", "sync_waiting_for": A}, 0)
+    waits, stats = WaitTracker(), observe_fields(1, {"sync_state": "catching-up", "sync_waiting_for": A})
     (event,) = waits.on_node_stats(1.0, FIRST, C, stats)
     assert event.text.startswith("127.0.0.1:7002 may lack") and "start 127.0.0.1:7000" in event.text
-    assert waits.on_node_stats(2.0, FIRST, C, stats) == waits.on_node_stats(3.0, FIRST, C, NodeStats()) == []
+    assert waits.on_node_stats(2.0, FIRST, C, stats) == waits.on_node_stats(3.0, FIRST, C, make_stats()) == []
 
 
 def test_replica_that_is_no_longer_eligible_is_asynchronous_and_not_out_of_sync() -> None:
     metrics = LabMetrics()
-    metrics.on_node_stats(1.0, A, NodeStats(sync_state="active"), 0)
+    metrics.on_node_stats(1.0, A, make_stats(sync_mode="active"))
     for is_eligible, in_sync in ((True, False), (False, None)):
-        metrics.on_node_stats(1.0, C, NodeStats(is_sync_eligible=is_eligible), 0)
+        metrics.ineligible = set() if is_eligible else {C}
         assert metrics.build_frame(FIRST, [], False)["nodes"][2]["in_sync"] is in_sync

@@ -10,6 +10,7 @@ import redis
 
 from hashslot import Cluster
 from hashslot.client.replies import NodeReplyError
+from hashslot.health.readiness import have_same_roles
 from hashslot.node.protocol.errors import make_internal_error
 from tests.support.processes.polling import until
 
@@ -128,7 +129,7 @@ def seeded():
 )
 def test_reset_after_faults_restores_everything_and_restarts_only_what_it_must(seeded, faults, restarted):
     seeded.reset()
-    before, layout = seeded.nodes, seeded._parts.topology.fetch_layout(seeded.nodes[0])
+    before, layout = seeded.nodes, seeded._parts.topology.fetch_view(seeded.nodes[0])
     with seeded.get_client() as client:
         client.mset_nonatomic(dict.fromkeys(["a", "b", "c", "{a}new", "{a}layer"], "changed"))
         client.config_set("maxclients", 88, target_nodes="all")
@@ -137,7 +138,7 @@ def test_reset_after_faults_restores_everything_and_restarts_only_what_it_must(s
     for _ in range(2):  # The second one shows that all nodes have the right state to return to.
         seeded.reset()
         assert [node.number for node in seeded.nodes if node not in before] == restarted
-        assert all(seeded._parts.topology.fetch_layout(node) == layout for node in seeded.nodes)
+        assert all(have_same_roles(seeded._parts.topology.fetch_view(node), layout) for node in seeded.nodes)
         replies = seeded._parts.group.execute(seeded.nodes, ["KEYS", "*"], ["CONFIG", "GET", "maxclients"])
         assert [sorted(keys) for keys, _ in replies] == [[b"b"], [b"c"], [b"a", b"{a}layer"]] * 2
         assert {setting[1] for _, setting in replies} == {b"77"}

@@ -116,10 +116,10 @@ def test_heal_waits_for_a_replica_that_is_loading_its_full_sync(group, monkeypat
         [NodeReplyError("LOADING Redis is loading the dataset in memory")],
     )
 
-    def refuse_once(addresses, *requests):
+    def refuse_once(addresses, *requests, **options):
         if requests[0][0] == "REPLICAOF" and refusals:
             raise refusals.pop()
-        return execute(addresses, *requests)
+        return execute(addresses, *requests, **options)
 
     group.kill(group.replicas[0])
     monkeypatch.setattr(group._parts.group.connections, "execute", refuse_once)

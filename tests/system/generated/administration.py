@@ -15,12 +15,13 @@ import hashslot.admin
 from hashslot.admin.cli import cluster as cluster_command
 from hashslot.admin.remote import connection as admin_connection
 from hashslot.admin.remote.connection import AdminConnection, AdminError, NodeUnreachable
-from hashslot.admin.remote.remote_cluster import RemoteCluster, all_nodes_agree
+from hashslot.admin.remote.remote_cluster import RemoteCluster
 from hashslot.client.options import ConnectOptions
 from hashslot.cluster.failover import replica_migration
 from hashslot.cluster.slots import key_slot
 from hashslot.formats.host_port import HostPort
 from hashslot.health.observed import ObservedCluster, ObservedNode
+from hashslot.health.readiness import all_nodes_agree
 from tests.support.simulated.actors import Finding
 from tests.support.simulated.hosts import Host
 from tests.system.generated.connection import PATIENCE_S, ConnectionLost, ErrorReply

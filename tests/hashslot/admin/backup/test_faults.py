@@ -17,7 +17,7 @@ from hashslot.admin.backup.restore import BackupRestorer
 from hashslot.admin.restoring.large_keys import LargeKey
 from hashslot.admin.restoring.writer import KeyWriter
 from hashslot.health.restore_marker import MARKER_KEY
-from hashslot.local.survey import survey_health
+from hashslot.local.observer import LocalObserver
 from hashslot.node.persistence import raw_values
 from tests.hashslot.admin.backup.datasets import LIBRARY, connect, fill, read_all
 from tests.hashslot.admin.backup.injection import inject
@@ -308,7 +308,7 @@ def test_terminated_restore_is_reported_until_it_is_finished(backup, cluster, mo
     inject(monkeypatch, KeyWriter, "_write_whole_keys", lambda: signal.raise_signal(signal.SIGTERM), call=2)
     assert "The restore is unfinished" in run("restore", address, backup, "--yes", status=130).output
     assert "a restore has not finished" in run("check", address, status=1).output
-    assert "a restore has not finished" in survey_health([("127.0.0.1", server.port)], [()], None).reason
+    assert "a restore has not finished" in LocalObserver().check_health([("127.0.0.1", server.port)]).reason
     assert "pass --allow-incomplete" in run("backup", address, tmp_path / "half", status=1).output
     assert "has not finished" in run("backup", address, tmp_path / "half", "--allow-incomplete").output
     run("restore", address, backup, "--yes")
