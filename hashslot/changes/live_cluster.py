@@ -8,7 +8,7 @@ import copy
 import os
 import shutil
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -21,8 +21,7 @@ from hashslot.client.options import ConnectOptions
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, NodeId
 from hashslot.health.checks import find_problems
-from hashslot.health.node_status import StatusFields
-from hashslot.health.observed import ObservedCluster
+from hashslot.health.observed import ObservedCluster, ObservedNode
 from hashslot.health.verdict import list_obstacles
 from hashslot.local import ports
 from hashslot.local.errors import LaunchError, describe_refused_process
@@ -137,9 +136,8 @@ class LiveCluster:
 
     def _is_starting(self, child: ChildNode) -> bool:
         """Return whether the running `child` does not answer yet, or is loading its data."""
-        with closing(self.setup.open_probe(child.address)) as probe:
-            status = probe.fetch_status()
-        return not status.get("nodes") or status.get("loading") == "1"
+        node = self.setup.observe(child.address)
+        return not node.is_clustered or node.is_loading
 
     def store_options(self) -> None:
         """Write the present options to cluster.json, and have the launcher use them for any node that it starts again."""
@@ -178,11 +176,11 @@ class LiveCluster:
         if not child.pid:  # A launcher of version 0.8 gives no reason.
             raise LaunchError(describe_refused_process(f"node {child.name}", "the launcher has not created its process"))
 
-    def wait_until_ready(self, report: Callable[[str], None]) -> dict[str, StatusFields]:
+    def wait_until_ready(self, report: Callable[[str], None]) -> dict[str, ObservedNode]:
         """Wait until all nodes are ready, and return their states by name. See `ClusterStartup.complete`."""
         return ClusterStartup(self.setup, self.start_node, lambda: False, report).complete()
 
-    def complete(self, report: Callable[[str], None]) -> dict[str, StatusFields]:
+    def complete(self, report: Callable[[str], None]) -> dict[str, ObservedNode]:
         """Start or replace the nodes that do not run, and wait as `wait_until_ready` does.
 
         Raises: LaunchError if that fails. The nodes that run are left running.
@@ -193,8 +191,7 @@ class LiveCluster:
         self.fetch_pids()
         for child in setup.children:
             if child.pid:  # A node that starts with an outdated password would accept it again, and could not replicate.
-                with closing(setup.open_probe(child.address)) as probe:
-                    require_admission(child.name, probe.fetch_status())
+                require_admission(setup.observe(child.address))
             if child.is_lost and child.pid:
                 raise LaunchError(
                     f"{child.name} is running, but {child.directory} is missing. Put that directory back, or stop the "
@@ -303,10 +300,7 @@ class LiveCluster:
     def publish_nodes(self) -> None:
         """Update the nodes and TLS files that `hashslot status`, `logs` and a repeated `up --detach` use."""
         self.fetch_pids()
-        statuses = {}
-        for child in self.setup.children:
-            with closing(self.setup.open_probe(child.address)) as probe:
-                statuses[child.name] = {"role": "master"} | probe.fetch_status()
+        statuses = {child.name: self.setup.observe(child.address) for child in self.setup.children}
         description = describe_cluster(self.setup, statuses, None)
         record = build_cluster_record(self.setup, description)
         update_record(self.setup.directory, {"nodes": record["nodes"], "tls": record["tls"]})
