@@ -62,8 +62,10 @@ VOLUME /data
 # The script gives up root (deploy/image/users.py) and execs the node, which then runs as PID 1,
 # receives SIGTERM and shuts down gracefully.
 ENTRYPOINT ["python3", "/opt/hashslot/entrypoint.py"]
-# Loading data and waiting for members can take a while. Failures do not count until the first success, or for 60 seconds.
-HEALTHCHECK --interval=5s --timeout=5s --start-period=60s --retries=3 CMD ["python3", "-IS", "/opt/hashslot/healthcheck.py"]
+# Waiting for members can take a while. Failures do not count until the first success, or for 60 seconds. A check that finds
+# the new node loading its data lasts as long as that, hence the timeout. Otherwise it gives up after two seconds of silence.
+HEALTHCHECK --interval=5s --timeout=24h --start-period=60s --retries=3 \
+  CMD ["python3", "-IS", "/opt/hashslot/healthcheck.py", "--wait-at-start"]
 
 FROM common AS server
 # Health checks for redis:alpine use these programs. Commands for Bitnami's image and Redis Stack's call these scripts.

@@ -11,8 +11,11 @@ The entry point and `redis-server` record where the server listens, and which `c
 - `responds`: the server has loaded its data. The official image has no check, so a stricter one could stop a working setup.
 - `nothing`: the container runs another program, which has not started a server.
 
+With `--wait`, the check does not fail while the node gets its data, however long that takes. `--wait-at-start` does so only
+for a node that has just started, and thus keeps Docker from giving up on it. Later, a node that loads is simply not usable.
+
 The script uses plain sockets so that a check costs one short interpreter start: importing a client library would use more
-CPU than the idle node itself.
+CPU than the idle node itself. It shares only its decisions with the other tools.
 """
 
 import os
@@ -20,7 +23,14 @@ import socket
 import sys
 from collections.abc import Mapping
 
+if sys.flags.no_site:  # In the image, this file is at the root of the virtual environment.
+    sys.path.append(f"{os.path.dirname(__file__)}/lib/python3.{sys.version_info.minor}/site-packages")
+
+from hashslot.health import phases
+
 TIMEOUT_S = 2.0
+START_PERIOD_S = 60
+"""As in the Dockerfile. A node that has got its data has this time again to become usable."""
 YES_SPELLINGS = ("yes", "true", "1", "on")
 """The values that turn a variable of the image on, in any case."""
 
@@ -83,21 +93,26 @@ def judge_status(status: str, check: str) -> str:
 
 def find_problem(info: str) -> str:
     """Return why the node is not usable, or "" if it is. `info` is the result of `fetch_status`."""
-    fields = dict(line.split(":", 1) for line in info.splitlines() if ":" in line)
+    fields = parse_fields(info)
     if "-NOAUTH" in info:
         return "the node needs another password: set HASHSLOT_PASSWORD to the current one, or to a new one"
     if "role" not in fields:
         return "no INFO"
+    phase = phases.find_phase(fields, is_replica=fields["role"] == "slave" or " myself,slave" in info)
+    if phase == phases.LOADING:
+        return f"the node is loading its data ({fields.get('loading_loaded_perc', '?')} %)"
     if "cluster_down_reason" in fields:
         return f"the node does not serve ({fields['cluster_down_reason']}): run `hashslot cluster check`"
-    if fields.get("cluster_state", "ok") != "ok":
+    if phase == phases.DOWN:
         return f"cluster_state is {fields['cluster_state']}"
-    if "not-started" in fields.get("sync_warnings", ""):
+    if phase == phases.UNCONFIRMED or "not-started" in fields.get("sync_warnings", ""):
         return "synchronous replication has not started"
-    # INFO shows a replica as a primary until it knows its primary's address.
-    if (fields["role"] == "slave" or " myself,slave" in info) and fields.get("master_link_status") != "up":
-        return "the link to the primary is down"
-    return ""
+    return "the link to the primary is down" if phase == phases.UNLINKED else ""
+
+
+def parse_fields(status: str) -> dict[str, str]:
+    """Return the `name:value` lines of a result of `fetch_status`."""
+    return dict(line.split(":", 1) for line in status.splitlines() if ":" in line)
 
 
 def connect(target: Mapping[str, str]) -> socket.socket:
@@ -126,7 +141,7 @@ def fetch_status(target: Mapping[str, str]) -> str:
 
     Raises: OSError if the node is unreachable.
     """
-    commands = [["PING"], ["CLUSTER", "INFO"], ["CLUSTER", "NODES"], ["INFO", "replication"], ["INFO", "cluster"], ["QUIT"]]
+    commands = [["PING"], ["CLUSTER", "INFO"], ["CLUSTER", "NODES"], ["INFO"], ["QUIT"]]
     if target["password"]:
         commands.insert(0, ["AUTH", target["password"]])
     request = b"".join(
@@ -139,6 +154,35 @@ def fetch_status(target: Mapping[str, str]) -> str:
         while chunk := connection.recv(65_536):
             chunks.append(chunk)
     return b"".join(chunks).decode(errors="replace")
+
+
+def check_once(target: Mapping[str, str]) -> tuple[str, dict[str, str]]:
+    """Return why the server `target` fails its check, or "" if it passes, and the fields that it has replied with."""
+    try:
+        status = "" if target.get("awaits_server") else fetch_status(target)
+    except (OSError, ValueError) as error:
+        return f"port {target['port']}: {error}", {}
+    return "" if status and "--live" in sys.argv else judge_status(status, target["check"]), parse_fields(status)
+
+
+def is_getting_data(fields: Mapping[str, str], progress: phases.DataProgress) -> bool:
+    """Return whether the node with the INFO `fields` is loading, or has come further in a full sync."""
+    synced_bytes = int(fields.get("master_sync_read_bytes", 0))
+    return progress.advances(is_loading=fields.get("loading") == "1", synced_bytes=synced_bytes)
+
+
+def check_patiently(target: Mapping[str, str]) -> str:
+    """Repeat the check until it passes, or the node has not got any data for `START_PERIOD_S`. Return its last problem."""
+    from hashslot.client.waiting import Deadline, poll
+
+    deadline, progress = Deadline(START_PERIOD_S), phases.DataProgress()
+    for _ in poll(deadline, interval_s=1.0):
+        problem, fields = check_once(target)
+        if not problem:
+            break
+        if is_getting_data(fields, progress):
+            deadline.extend()
+    return problem
 
 
 def main() -> None:
@@ -156,11 +200,11 @@ def main() -> None:
         return
     if "port" not in target:
         target["port"] = str(find_own_port(os.environ, socket.gethostname()))
-    try:
-        status = "" if target.get("awaits_server") else fetch_status(target)
-        problem = "" if status and "--live" in sys.argv else judge_status(status, target["check"])
-    except (OSError, ValueError) as error:
-        problem = f"port {target['port']}: {error}"
+    problem, fields = check_once(target)
+    has_just_started = int(fields.get("uptime_in_seconds", 0)) < START_PERIOD_S
+    may_wait = "--wait" in sys.argv or ("--wait-at-start" in sys.argv and has_just_started)
+    if problem and may_wait and is_getting_data(fields, phases.DataProgress()):
+        problem = check_patiently(target)
     if problem:
         print(problem)
         sys.exit(1)

@@ -2,7 +2,6 @@
 
 import ipaddress
 import os
-import time
 import traceback
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
@@ -15,6 +14,7 @@ from deploy.image.health_target import write_target
 from deploy.image.members import has_nodes_conf
 from deploy.image.variables import warn
 from hashslot.client.options import ConnectOptions
+from hashslot.client.waiting import Deadline, poll
 from hashslot.cluster.startup.rebuilding import MemberReport, NodeOrigin, judge_origin
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.base.files import write_atomically
@@ -120,8 +120,7 @@ def _check_membership(node: BitnamiNode, entry: str, arguments: Sequence[str]) -
         return  # The node reports it.
     origin = NodeOrigin.UNKNOWN
     surveys_left = _JOIN_SURVEYS
-    while origin is NodeOrigin.UNKNOWN:
-        time.sleep(_SURVEY_INTERVAL_S)
+    for _ in poll(interval_s=_SURVEY_INTERVAL_S):
         others = [_fetch_cluster_info(address, login) for name, address in node.members.items() if name != entry]
         own = _fetch_cluster_info(node.members[entry], login)
         if _classify_member(own) is MemberReport.LACKS_NODE:
@@ -131,6 +130,8 @@ def _check_membership(node: BitnamiNode, entry: str, arguments: Sequence[str]) -
         if origin is NodeOrigin.OUTSIDER and _is_joining(own) and surveys_left:
             surveys_left -= 1
             origin = NodeOrigin.UNKNOWN
+        if origin is not NodeOrigin.UNKNOWN:
+            break
     if origin is NodeOrigin.OUTSIDER:
         write_target(healthcheck.read_recorded_target() | {"check": "usable"})
         warn(
@@ -176,9 +177,9 @@ def _create_cluster(node: BitnamiNode, replicas: int, arguments: Sequence[str], 
         login = _read_login(arguments)
     except ConfigFileError:
         return  # The node reports it.
-    members, assigned, next_report = [], [], time.monotonic() + _REPORT_INTERVAL_S
+    members, assigned, report = [], [], Deadline(_REPORT_INTERVAL_S)
     for host, port in node.members.values():
-        while True:
+        for _ in poll(interval_s=_RETRY_INTERVAL_S):
             member = HostPort(network.lookup_ipv4(host) or host, port)
             try:
                 with closing(AdminConnection(member, login)) as connection:
@@ -186,10 +187,9 @@ def _create_cluster(node: BitnamiNode, replicas: int, arguments: Sequence[str], 
                     assigned.append(parse_info_fields(connection.execute("CLUSTER", "INFO"))["cluster_slots_assigned"])
                 break
             except AdminError as error:
-                if time.monotonic() >= next_report:
+                if report.has_passed:
                     warn(f"Waiting for {host} to create the cluster: {error}")
-                    next_report += _REPORT_INTERVAL_S
-                time.sleep(_RETRY_INTERVAL_S)
+                    report.extend()
         members.append(member)
     try:
         with closing(ClusterCreator(members, replicas, login, allow_few=True)) as creator:

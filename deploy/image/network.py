@@ -3,11 +3,11 @@
 import concurrent.futures
 import ipaddress
 import socket
-import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 from deploy.image.variables import ContainerConfigError
+from hashslot.client.waiting import poll
 
 FIRST_START_WAIT_S = 60.0
 """The initial nodes.conf needs every member's address, so the first start waits for the slowest container."""
@@ -115,28 +115,21 @@ def find_namesakes(host: str) -> list[str]:
     return sorted(addresses - own)
 
 
-def resolve_hosts(
-    hosts: Sequence[str],
-    wait_s: float,
-    find: Callable[[str], str | None] = lookup_ipv4,
-    clock: Callable[[], float] = time.monotonic,
-    sleep: Callable[[float], None] = time.sleep,
-) -> dict[str, str]:
+def resolve_hosts(hosts: Sequence[str], wait_s: float, find: Callable[[str], str | None] = lookup_ipv4) -> dict[str, str]:
     """Resolve `hosts` concurrently, retrying for up to `wait_s` seconds. Return the addresses of those that resolved.
 
-    `find`, `clock` and `sleep` can be replaced in tests.
+    `find` can be replaced in tests.
     """
     addresses: dict[str, str] = {}
-    deadline = clock() + wait_s
     with concurrent.futures.ThreadPoolExecutor(max_workers=len(hosts)) as pool:
-        while True:
+        for _ in poll(wait_s):
             missing = [host for host in hosts if host not in addresses]
             for host, address in zip(missing, pool.map(find, missing), strict=True):
                 if address is not None:
                     addresses[host] = address
-            if len(addresses) == len(hosts) or clock() >= deadline:
-                return addresses
-            sleep(0.05)
+            if len(addresses) == len(hosts):
+                break
+    return addresses
 
 
 def build_announce_options(own_ip: str, client_ip: str, routes: str) -> dict[str, str]:

@@ -5,13 +5,10 @@ the stored options at any time, for example after an interrupted restart. Every 
 value before that value is stored.
 """
 
-import time
-
 from hashslot.admin.remote.connection import AdminConnection, AdminError
 from hashslot.client.replies import parse_info_fields
+from hashslot.client.waiting import poll
 from hashslot.local.launching.children import ChildNode
-
-_POLL_S = 0.02
 
 
 def is_aof_on(connection: AdminConnection) -> bool:
@@ -25,13 +22,12 @@ def turn_aof_on(connection: AdminConnection, child: ChildNode) -> None:
     Raises: AdminError if the AOF cannot be written.
     """
     connection.execute("CONFIG", "SET", "appendonly", "yes")
-    while True:
+    for _ in poll():
         fields = _wait_while(connection, "aof_rewrite_in_progress")
         if fields["aof_last_bgrewrite_status"] != "ok":
             raise AdminError(f"{child.name} cannot write a new append-only file, and keeps running. See {child.log_path}")
         if fields["aof_rewrite_scheduled"] == "0":
             return
-        time.sleep(_POLL_S)
 
 
 def save_snapshot(connection: AdminConnection, child: ChildNode) -> None:
@@ -44,8 +40,8 @@ def save_snapshot(connection: AdminConnection, child: ChildNode) -> None:
 
 def _wait_while(connection: AdminConnection, flag: str) -> dict[str, str]:
     """Wait until the field `flag` of INFO persistence is 0, and return that section's fields."""
-    while True:
+    for _ in poll():
         fields = parse_info_fields(connection.execute("INFO", "persistence"))
         if fields[flag] == "0":
-            return fields
-        time.sleep(_POLL_S)
+            break
+    return fields

@@ -5,7 +5,6 @@ Heavy modules are imported inside the commands, because `hashslot --help` import
 
 import json
 import sys
-import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -149,6 +148,7 @@ def logs(node: ServerAddress | None, tail: int, follow: bool, **selection: Any) 
 
     The lines of all nodes are merged by time. If `hashslot status` lists several, give the ADDRESS of one.
     """
+    from hashslot.client.waiting import poll
     from hashslot.local.records.log_files import LogReader, merge_new_lines
 
     with _report_errors("logs"), suppress(KeyboardInterrupt):
@@ -164,13 +164,12 @@ def logs(node: ServerAddress | None, tail: int, follow: bool, **selection: Any) 
         ]
         if not readers:
             raise LocalServerError(f"{server.url} has no log file. See its output, or start it with --logfile FILE.")
-        while True:
+        for _ in poll(interval_s=_FOLLOW_INTERVAL_S):
             is_last = not follow or server not in select_servers(**selection)
             for line in merge_new_lines(readers):
                 echo(line)
             if is_last:
                 return
-            time.sleep(_FOLLOW_INTERVAL_S)
 
 
 @click.command()

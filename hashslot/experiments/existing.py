@@ -1,9 +1,7 @@
 """Experiments on a cluster that is already running: looks at it first, and removes a run's keys. Performs I/O: the lab."""
 
-import asyncio
 import secrets
 import sys
-import time
 from collections.abc import Callable, Iterable
 from contextlib import AsyncExitStack
 from itertools import islice
@@ -13,6 +11,7 @@ from msgspec import Struct
 from hashslot.admin.remote.connection import apply_url_options
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import Address
+from hashslot.client.waiting import wait_until_async
 from hashslot.formats.addresses import explain_refused_database, parse_address
 from hashslot.formats.host_port import HostPort
 from hashslot.formats.quantities import format_count
@@ -126,10 +125,12 @@ async def remove_keys(
         show(f"deleting keys: {count:,}")
         unserved += await generator.execute(batch)
         count += len(batch)
-    deadline_s = time.monotonic() + _DELETE_TIMEOUT_S
-    while unserved and time.monotonic() < deadline_s:
-        await asyncio.sleep(_DELETE_RETRY_S)
-        unserved = [*unserved[_DELETE_BATCH_KEYS:], *await generator.execute(unserved[:_DELETE_BATCH_KEYS])]
-    if unserved:
+
+    async def retry_batch() -> bool:
+        """Send some of the `unserved` requests again, and return whether none is left."""
+        unserved[:] = [*unserved[_DELETE_BATCH_KEYS:], *await generator.execute(unserved[:_DELETE_BATCH_KEYS])]
+        return not unserved
+
+    if unserved and not await wait_until_async(retry_batch, _DELETE_TIMEOUT_S, _DELETE_RETRY_S):
         count_text = format_count(len(unserved), "key")
         print(f"Warning: {count_text} with the prefix {prefix} may remain, and will expire in an hour.", file=sys.stderr)

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from hashslot.client.asynchronous import NoReplyError
 from hashslot.client.replies import NodeReplyError
+from hashslot.client.waiting import wait_until_async
 from hashslot.experiments.event_loop import finish_despite_cancel
 from hashslot.experiments.existing import choose_key_prefix, remove_keys
 from hashslot.experiments.machine import CpuRecorder
@@ -179,9 +180,15 @@ class _RunMeasurement:
             generator.replay.log.resume()
         else:
             generator.set_load(self._plan.load, self._add_replay_event)
-        while generator.replay is not None and generator.replay.describe()["state"] == "loading":
-            self._show(f"loading keys: {generator.replay.log.stats.keys_loaded:,}")
-            await asyncio.sleep(_WATCH_INTERVAL_S)
+        await wait_until_async(self._has_loaded_keys, interval_s=_WATCH_INTERVAL_S)
+
+    def _has_loaded_keys(self) -> bool:
+        """Return whether any replay has loaded its initial data. If not, show how far it has come."""
+        replay = self._lab.generator.replay
+        if replay is None or replay.describe()["state"] != "loading":
+            return True
+        self._show(f"loading keys: {replay.log.stats.keys_loaded:,}")
+        return False
 
     async def _pause_load(self) -> None:
         """Release the nodes, and wait until they are idle. `_start_load` continues a log from where it is."""
@@ -279,9 +286,8 @@ class _RunMeasurement:
     async def _drain(self, span: TimeSpan) -> None:
         """Let the load continue until the requests of `span` have ended, and the CPU time at its end has been sampled."""
         await asyncio.sleep(_MIN_DRAIN_S)
-        deadline_s = span.end_s + _DRAIN_TIMEOUTS * self._plan.get_seconds("request_timeout")
-        while time.monotonic() < deadline_s and self._lab.generator.may_await_reply(span.end_s):
-            await asyncio.sleep(_WATCH_INTERVAL_S)
+        limit_s = span.end_s + _DRAIN_TIMEOUTS * self._plan.get_seconds("request_timeout") - time.monotonic()
+        await wait_until_async(lambda: not self._lab.generator.may_await_reply(span.end_s), limit_s, _WATCH_INTERVAL_S)
 
     async def _run_schedule(self, start_s: float) -> list[TimeSpan]:
         """Perform each step at its time from `start_s` on, wait until the run's end, and return the events."""
@@ -331,11 +337,9 @@ class _RunMeasurement:
             await self._cluster.heal()
             await self._cluster.wait_for_recovery()
         start_s = time.monotonic()
-        while not await self._lab.writes.check(start_s):
-            if time.monotonic() - start_s > _CHECK_TIMEOUT_S:
-                self._notes.append("Lost writes are not counted, because some slots were not served at the end.")
-                return None
-            await asyncio.sleep(_WATCH_INTERVAL_S)
+        if not await wait_until_async(lambda: self._lab.writes.check(start_s), _CHECK_TIMEOUT_S, _WATCH_INTERVAL_S):
+            self._notes.append("Lost writes are not counted, because some slots were not served at the end.")
+            return None
         await monitor.publish_lost_writes()
         return self._lab.writes.list_lost_appends()
 

@@ -5,13 +5,14 @@ The nodes are polled only when a step needs their state, because a poll delays t
 
 import asyncio
 import re
-import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from itertools import islice
 from typing import Any
 
 from hashslot.client.replies import NodeReplyError, Request
+from hashslot.client.waiting import Deadline, wait_until_async
 from hashslot.cluster.slots import key_slot
 from hashslot.experiments.event_loop import finish_despite_cancel
 from hashslot.experiments.existing import list_shards
@@ -128,12 +129,10 @@ class ExperimentCluster:
         CLUSTER SLOTS leaves out a replica until gossip has reported that it has replicated something.
         """
         await asyncio.gather(*(self._send(self._ids[shard[0]], [("FLUSHALL",)]) for shard in self._plan.shards))
-        deadline_s = time.monotonic() + self._step_timeout_s
+        deadline = Deadline(self._step_timeout_s)
         for node in self._ids.values():
-            while not await self._lists_all_replicas(node):
-                if time.monotonic() > deadline_s:
-                    raise ActionError("the nodes do not list all replicas. Lower node-timeout, so that they gossip sooner.")
-                await asyncio.sleep(_POLL_INTERVAL_S)
+            if not await wait_until_async(partial(self._lists_all_replicas, node), deadline, _POLL_INTERVAL_S):
+                raise ActionError("the nodes do not list all replicas. Lower node-timeout, so that they gossip sooner.")
 
     async def _lists_all_replicas(self, node: str) -> bool:
         """Return whether CLUSTER SLOTS on the node with ID `node` has the whole shard for each range."""
@@ -303,9 +302,7 @@ class ExperimentCluster:
         """Run the lab's balancer until it has finished. Raises: ActionError if it fails or takes too long."""
         balancer = self._lab.balancer
         await self._perform_action("balance", state="on")
-        deadline_s = time.monotonic() + self._step_timeout_s
-        while not balancer.has_finished and time.monotonic() < deadline_s:
-            await asyncio.sleep(_POLL_INTERVAL_S)
+        await wait_until_async(lambda: balancer.has_finished, self._step_timeout_s, _POLL_INTERVAL_S)
         if balancer.has_failed or not balancer.has_finished:
             raise ActionError(f"the balancer has not finished: {balancer.text}")
         await self._perform_action("balance", state="off")
@@ -341,9 +338,10 @@ class ExperimentCluster:
 
     async def _poll_until(self, condition: Callable[[], bool], limit_s: float) -> bool:
         """Poll the nodes until `condition()` is true or `limit_s` has passed, and return whether it is true."""
-        deadline_s = time.monotonic() + limit_s
-        await self._monitor.poll()
-        while not condition() and time.monotonic() < deadline_s:
-            await asyncio.sleep(_POLL_INTERVAL_S)
+
+        async def check() -> bool:
+            """Poll the nodes once, and evaluate `condition`."""
             await self._monitor.poll()
-        return condition()
+            return condition()
+
+        return await wait_until_async(check, limit_s, _POLL_INTERVAL_S)

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
+from hashslot.client.waiting import wait_until_async
 from hashslot.lab.actions import LabActions
 from hashslot.lab.auto_balance import BalancerSwitch
 from hashslot.lab.cache_stats import CacheMeasurement, judge_new_shard
@@ -430,11 +431,8 @@ class ExperimentRunner:
 
         Raises: ActionError after the timeout of a step; _ExperimentStoppedError if the user stops the experiment.
         """
-        deadline_s = time.monotonic() + compute_step_timeout_s(self._node_timeout_s)
-        while not self._should_stop:
-            if condition():
-                return
-            if time.monotonic() > deadline_s:
-                raise ActionError(f"Gave up waiting for {what}. The event log shows what happened instead.")
-            await asyncio.sleep(_POLL_INTERVAL_S)
-        raise _ExperimentStoppedError
+        limit_s = compute_step_timeout_s(self._node_timeout_s)
+        if not await wait_until_async(lambda: self._should_stop or condition(), limit_s, _POLL_INTERVAL_S):
+            raise ActionError(f"Gave up waiting for {what}. The event log shows what happened instead.")
+        if self._should_stop:
+            raise _ExperimentStoppedError

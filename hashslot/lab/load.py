@@ -19,6 +19,7 @@ from hashslot.client.asynchronous import AsyncConnectionPool
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import Address, NodeReplyError, encode_requests, parse_redirection
 from hashslot.client.retrying import RequestUnit, RetryingClient
+from hashslot.client.waiting import wait_until_async
 from hashslot.lab.cache_stats import compute_hit_rate
 from hashslot.lab.load_spec import LoadSpec
 from hashslot.lab.pipelines import LaneKind, LaneOptions, PipelineLane
@@ -248,8 +249,7 @@ class LoadGenerator(RetryingClient[GeneratedUnit]):
 
     async def wait_until_idle(self) -> None:
         """Wait until every request has been served or abandoned. The load must have been set to none."""
-        while self._pending_count:
-            await asyncio.sleep(_DRAW_INTERVAL_S)
+        await wait_until_async(lambda: not self._pending_count, interval_s=_DRAW_INTERVAL_S)
 
     def _spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Run `coroutine` as a task that `close` cancels."""

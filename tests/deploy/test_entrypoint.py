@@ -26,6 +26,7 @@ from hashslot.cluster.synchronous.sync_state import UNKNOWN_STORAGE
 from hashslot.gossip.messages import NodeFlag
 from hashslot.node.base.hidden_passwords import restore_hidden_arguments
 from hashslot.node.runtime.configuration import read_config
+from tests.support.fakes.waiting_clock import WaitingClock
 from tests.support.processes.servers import program
 from tests.support.tools import ROOT
 
@@ -158,20 +159,17 @@ def test_peers_of_the_containers_network_are_inside_and_its_gateway_is_not() -> 
     assert networks == ["127.0.0.0/8", "::1/128", "172.18.0.0/16", "192.168.5.0/24", "!172.18.0.1", "!192.168.5.1"]
 
 
-def test_the_wait_ends_when_the_slowest_name_resolves() -> None:
-    now = [0.0]
+def test_the_wait_ends_when_the_slowest_name_resolves(monkeypatch: pytest.MonkeyPatch) -> None:
+    clock = WaitingClock(monkeypatch)
 
     def find(host: str) -> str | None:
-        return ADDRESSES[host] if host != "node-3" or now[0] > 2 else None
-
-    def sleep(seconds: float) -> None:
-        now[0] += seconds
+        return ADDRESSES[host] if host != "node-3" or clock.now_s > 2 else None
 
     hosts = list(ADDRESSES)
-    assert network.resolve_hosts(hosts, 60, find, lambda: now[0], sleep) == ADDRESSES
-    assert 2 < now[0] < 2.2
-    now[0] = 0.0
-    assert "node-3" not in network.resolve_hosts(hosts, 1, find, lambda: now[0], sleep)
+    assert network.resolve_hosts(hosts, 60, find) == ADDRESSES
+    assert 2 < clock.now_s < 2.2
+    clock.pauses.clear()
+    assert "node-3" not in network.resolve_hosts(hosts, 1, find)
 
 
 def test_only_the_first_start_needs_all_members_to_resolve(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -345,6 +343,8 @@ def test_a_real_valkey_starts_from_the_file(tmp_path: Path) -> None:
         ("cluster_state:ok\r\nrole:master\r\n", ""),
         ("cluster_state:fail\r\nrole:master\r\n", "cluster_state is fail"),
         ("role:master\r\nsync_warnings:one-copy\r\n", ""),
+        ("role:master\r\nloading:1\r\nloading_loaded_perc:7.50\r\n", "the node is loading its data (7.50 %)"),
+        ("role:master\r\nsync_state:pending\r\n", "synchronous replication has not started"),
         (
             "role:master\r\nsync_warnings:not-started\r\n",
             "synchronous replication has not started",

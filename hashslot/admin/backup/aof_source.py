@@ -16,6 +16,7 @@ from hashslot.admin.backup.shard_file import ShardFile
 from hashslot.admin.backup.source import RestoreSource, open_rdb_files
 from hashslot.admin.remote.connection import AdminError
 from hashslot.admin.remote.primaries import Primaries
+from hashslot.client.waiting import wait_until
 from hashslot.cluster import slotmap
 from hashslot.cluster.slots import slots_to_ranges
 from hashslot.formats.aof_files import list_aof_files
@@ -65,8 +66,8 @@ def _list_shards(found: Mapping[Path, Sequence[Path]], until_s: int | None) -> l
     """Return the shards of the second `until_s` among the AOFs that were `found` at each path. Raises: AdminError."""
     aofs = sorted({aof for each in found.values() for aof in each})
     if any(map(has_roles, aofs)):
-        while until_s and 0 <= time.time() - until_s < _RECORD_DELAY_S and not ClusterPast(aofs).has_second(until_s):
-            time.sleep(0.1)
+        if until_s and 0 <= (age_s := time.time() - until_s) < _RECORD_DELAY_S:
+            wait_until(lambda: ClusterPast(aofs).has_second(until_s), _RECORD_DELAY_S - age_s, 0.1)
         return ClusterPast(aofs).list_shards(math.inf if until_s is None else until_s)
     if len(aofs) > (len(found) if until_s is None else 1):
         raise AdminError(

@@ -22,6 +22,7 @@ from hashslot.admin.remote.memory_usage import describe_overflows, predict_overf
 from hashslot.admin.remote.remote_cluster import RemoteCluster
 from hashslot.admin.remote.results import require_moved
 from hashslot.client.options import ConnectOptions
+from hashslot.client.waiting import wait_until
 from hashslot.formats.host_port import HostPort
 from hashslot.formats.quantities import format_count
 from hashslot.health.checks import format_slots
@@ -30,7 +31,6 @@ from hashslot.placement.load_plan import LoadPlan
 from hashslot.placement.moves import MoveError
 from hashslot.placement.watch_policy import WatchDecision, WatchPolicy, WatchSettings, WatchState, find_failing_node
 
-_POLL_S = 0.05
 _MEMORY_DUTY_CYCLE = 0.1
 """Measuring memory key by key is expensive, so it may take only this part of the time."""
 
@@ -153,13 +153,7 @@ class Balancer:
                         raise
                     self._policy.on_failure(time.monotonic())
                     self._pause(str(error), sampler)
-                self._sleep(wait_s)
-
-    def _sleep(self, duration_s: float) -> None:
-        """Wait for `duration_s`, or until the balancer is stopped."""
-        deadline = time.monotonic() + duration_s
-        while not self.interrupt.stop_requested and (left_s := deadline - time.monotonic()) > 0:
-            time.sleep(min(_POLL_S, left_s))
+                wait_until(lambda: self.interrupt.stop_requested, wait_s)
 
     def _check_health(self, cluster: RemoteCluster) -> str:
         """Query all nodes, and return why balancing must pause, or "".

@@ -1,7 +1,5 @@
 """`hashslot cluster failover`: promote a replica of a live primary without losing or refusing writes. Performs I/O."""
 
-import time
-
 from hashslot.admin import display
 from hashslot.admin.moves import resharding
 from hashslot.admin.options import confirm_plan
@@ -9,6 +7,7 @@ from hashslot.admin.remote.connection import AdminError, ErrorReply
 from hashslot.admin.remote.remote_cluster import RemoteCluster, query_node
 from hashslot.admin.remote.results import require_working
 from hashslot.client.options import ConnectOptions
+from hashslot.client.waiting import wait_until
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import NodeId
 from hashslot.health.checks import format_slots
@@ -97,12 +96,7 @@ def _wait_for_promotion(cluster: RemoteCluster, node: NodeId) -> bool:
 
     Raises: NodeUnreachable if it does not answer.
     """
-    deadline = time.monotonic() + _ATTEMPT_S
-    while not query_node(cluster.connection_to(node)).is_primary:
-        if time.monotonic() > deadline:
-            return False
-        time.sleep(0.05)
-    return True
+    return bool(wait_until(lambda: query_node(cluster.connection_to(node)).is_primary, _ATTEMPT_S))
 
 
 def _is_failover_complete(observed: ObservedCluster, node: NodeId, others: set[NodeId]) -> bool:

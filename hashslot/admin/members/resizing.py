@@ -4,7 +4,6 @@
 processes is up to the caller. Each step skips what has been done already, so repeating it completes an interrupted change.
 """
 
-import time
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
 
@@ -13,6 +12,7 @@ from hashslot.admin.members.synchronous import wait_until_in_sync
 from hashslot.admin.moves.slot_mover import has_running_migration
 from hashslot.admin.remote.connection import AdminError
 from hashslot.admin.remote.remote_cluster import RemoteCluster, query_node
+from hashslot.client.waiting import wait_until
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
@@ -92,9 +92,8 @@ def wait_for_migrations(cluster: RemoteCluster) -> None:
 
     The nodes end a migration that stalls. Raises: NodeUnreachable if a primary does not answer.
     """
-    for primary in cluster.observed.primaries:
-        while primary.is_reachable and has_running_migration(cluster, primary.id):
-            time.sleep(_POLL_S)
+    primaries = [primary.id for primary in cluster.observed.primaries if primary.is_reachable]
+    wait_until(lambda: not any(has_running_migration(cluster, node) for node in primaries), interval_s=_POLL_S)
     cluster.refresh()
 
 

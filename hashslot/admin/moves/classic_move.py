@@ -9,7 +9,6 @@ its `maxmemory`, the batches go one at a time, and each is opened only if its ke
 """
 
 import threading
-import time
 from collections import deque
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
@@ -22,6 +21,7 @@ from hashslot.admin.remote.databases import count_slot_keys
 from hashslot.admin.remote.memory_usage import MAKE_ROOM, estimate_total_bytes, predict_overflows, query_memory
 from hashslot.admin.remote.remote_cluster import RemoteCluster
 from hashslot.client.replies import reply_to_text
+from hashslot.client.waiting import poll
 from hashslot.gossip.ids import NodeId
 from hashslot.health.checks import format_slots
 from hashslot.health.observed import parse_nodes_reply
@@ -35,7 +35,7 @@ MAX_WORKERS = 8
 _POLL_S = 0.2
 _TIGHT_MARGIN = 2.0
 """Memory is tight if the target has no room for this many times the estimated size of the keys."""
-_SETSLOT_ATTEMPTS, _SETSLOT_RETRY_S = 10, 0.1
+_SETSLOT_TIMEOUT_S = 1.0
 _BATCH_SAMPLE_KEYS = 1000
 _BUFFER_BYTES = 1 << 20
 """The most memory that is set aside for the target's input buffer, which holds the same keys once more."""
@@ -229,15 +229,14 @@ def send_setslot(connection: AdminConnection, slots: Sequence[int], *args: Comma
 
     Raises: ErrorReply if the node refuses one.
     """
-    for attempts_left in reversed(range(_SETSLOT_ATTEMPTS)):
+    for _ in poll(_SETSLOT_TIMEOUT_S):
         replies = connection.execute_many(_build_setslot_commands(slots, *args))
         refused = {slot: reply for slot, reply in zip(slots, replies, strict=True) if isinstance(reply, ErrorReply)}
         raise_first_error(reply for reply in refused.values() if not _is_temporary(reply))
-        if not refused or not attempts_left:
-            raise_first_error(refused.values())
+        if not refused:
             return
         slots = list(refused)
-        time.sleep(_SETSLOT_RETRY_S)
+    raise_first_error(refused.values())
 
 
 def _is_temporary(refusal: ErrorReply) -> bool:

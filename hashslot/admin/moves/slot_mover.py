@@ -17,6 +17,7 @@ from hashslot.admin.remote.memory_usage import MAKE_ROOM
 from hashslot.admin.remote.remote_cluster import RemoteCluster, reply_to_dict
 from hashslot.admin.remote.results import require_working
 from hashslot.client.replies import reply_to_text
+from hashslot.client.waiting import Deadline, poll
 from hashslot.gossip.ids import NodeId
 from hashslot.health.checks import format_slots
 from hashslot.health.observed import parse_nodes_reply
@@ -25,7 +26,6 @@ from hashslot.placement.moves import Move
 BY_SOURCE, BY_TARGET, CLASSIC = "atomic (MIGRATESLOTS)", "atomic (MIGRATION IMPORT)", "classic"
 """The migration protocols: Valkey 9's, Redis 8.4's, and the one that every server supports."""
 
-_POLL_S = 0.05
 _TAKE_OVER_TIMEOUT_S = 20.0
 _STALL_S = 30.0
 _FAILOVER_RISK = ", which loses the keys if the target fails before its replicas have them"
@@ -220,13 +220,11 @@ class SlotMover:
 
         The outcome is known, so neither a timeout nor an unreachable target is an error.
         """
-        deadline = time.monotonic() + _TAKE_OVER_TIMEOUT_S
         with suppress(AdminError):
-            while time.monotonic() < deadline and not self._interrupt.stop_requested:
+            for _ in poll(_TAKE_OVER_TIMEOUT_S):
                 states = {job["name"]: job.get("state") for job in self._list_migrations(target)}
-                if states.get(name) in (None, "success", *_FAILED_STATES):
+                if states.get(name) in (None, "success", *_FAILED_STATES) or self._interrupt.stop_requested:
                     return
-                time.sleep(_POLL_S)
 
     def _find_cause(self, move: Move, export: dict[str, str]) -> str:
         """Return the error message of a failed atomic migration, given the source's status of it, `export`.
@@ -286,39 +284,38 @@ class SlotMover:
         return f"the atomic move from {name(move.source)} to {name(move.target)} {state}{detail}"
 
     def _poll_migration(self, node: NodeId, *cancel: CommandArg) -> Iterator[None]:
-        """Yield every 50 ms, forever, so that the caller can poll a running slot migration.
+        """Yield regularly, forever, so that the caller can poll a running slot migration.
 
         After Ctrl-C, ask `node` to cancel it with `CLUSTER <cancel>`, and go on. The migration may have ended, or be too
         advanced to be cancelled, so only its final state says whether the slots have moved.
         """
+        rounds = poll()
         while True:
-            yield None
             try:
-                time.sleep(_POLL_S)
+                next(rounds)
             finally:  # A second Ctrl-C ends the polling, but must cancel too.
                 if self._interrupt.stop_requested:
                     with suppress(ErrorReply):
                         self._cluster.execute(node, "CLUSTER", *cancel)
+            yield None
 
     def _wait_for_new_owner(self, move: Move) -> None:
         """Wait until both the source and the target of `move` report the target as the owner of its slots.
 
         Raises: AdminError on timeout.
         """
-        deadline = time.monotonic() + _TAKE_OVER_TIMEOUT_S
-        wanted = set(move.slots)
+        deadline = Deadline(_TAKE_OVER_TIMEOUT_S)
         for node in (move.target, move.source):
-            while True:
+            for _ in poll(deadline):
                 owners = self._query_slot_owners(node)
-                if all(owners[slot] == move.target for slot in wanted):
+                if all(owners[slot] == move.target for slot in move.slots):
                     break
-                if time.monotonic() > deadline:
-                    name = self._cluster.observed.display_name
-                    raise AdminError(
-                        f"{name(node)} still does not report {name(move.target)} as the owner of {format_slots(wanted)}: "
-                        f"see `hashslot cluster check {self._cluster.seed}`"
-                    )
-                time.sleep(_POLL_S)
+            else:
+                name = self._cluster.observed.display_name
+                raise AdminError(
+                    f"{name(node)} still does not report {name(move.target)} as the owner of {format_slots(move.slots)}: "
+                    f"see `hashslot cluster check {self._cluster.seed}`"
+                )
         counts = self._key_counts.get(move.source, {})
         self._progress.advance(len(move.slots), sum(counts.get(slot, 0) for slot in move.slots))
 

@@ -1,14 +1,15 @@
 """The primaries of a cluster, or one standalone server, behind one interface for backups and restores. Performs I/O."""
 
-import time
 from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager
+from itertools import islice
 from typing import Any
 
 from hashslot.admin.remote.connection import AdminConnection, AdminError, CommandArg, ErrorReply
 from hashslot.admin.remote.remote_cluster import RemoteCluster
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import parse_info_fields
+from hashslot.client.waiting import poll
 from hashslot.cluster.slots import SlotRange, key_slot, slots_to_ranges
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.messages import SLOT_COUNT
@@ -83,24 +84,26 @@ class Primaries:
                 "give the cluster's directory and --until"
             )
 
-    def wait_for_change(self, obstacle: str, since_s: float) -> None:
-        """Sleep briefly and query the cluster again, before a retry.
+    def plan_retries(self) -> Iterator[None]:
+        """Return the pauses between the attempts of one operation. The connection timeout counts from the first."""
+        return islice(poll(self.connect_options.timeout_s, _RETRY_S), 1, None)
 
-        `obstacle` describes the problem for the error message. `since_s` is the monotonic time at which it first occurred.
+    def wait_for_change(self, obstacle: str, retries: Iterator[None]) -> None:
+        """Take the next pause of `retries`, and query the cluster again.
 
-        Raises: AdminError if the problem has lasted longer than the connection timeout.
+        Raises: AdminError about `obstacle` if no pause is left.
         """
-        if time.monotonic() > since_s + self.connect_options.timeout_s:
-            raise AdminError(f"{obstacle}; run `check` and `fix`, and then this command again")
-        time.sleep(_RETRY_S)
-        self.refresh()
+        for _ in retries:
+            self.refresh()
+            return
+        raise AdminError(f"{obstacle}; run `check` and `fix`, and then this command again")
 
     def execute_for_key(self, key: bytes, *args: CommandArg, database: int = 0) -> Any:
         """Run one command on the owner of `key`, retrying after `TRANSIENT_ERRORS`, and return its reply.
 
         Raises: ErrorReply for any other error, or AdminError if no owner answers in time.
         """
-        slot, since_s = key_slot(key), time.monotonic()
+        slot, retries = key_slot(key), self.plan_retries()
         while True:
             obstacle = f"no node owns slot {slot}"
             if (owner := self.owners[slot]) is not None:
@@ -110,13 +113,13 @@ class Primaries:
                     if not error.text.startswith(TRANSIENT_ERRORS):
                         raise
                     obstacle = f"{owner.host} replies {error.text}"
-            self.wait_for_change(obstacle, since_s)
+            self.wait_for_change(obstacle, retries)
 
     def find_owner(self, key: bytes) -> AdminConnection:
         """Return the connection to the owner of `key`. Raises: AdminError if its slot gets no owner in time."""
-        slot, since_s = key_slot(key), time.monotonic()
+        slot, retries = key_slot(key), self.plan_retries()
         while (owner := self.owners[slot]) is None:
-            self.wait_for_change(f"no node owns slot {slot}", since_s)
+            self.wait_for_change(f"no node owns slot {slot}", retries)
         return owner
 
 

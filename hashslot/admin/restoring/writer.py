@@ -5,7 +5,6 @@ can be repeated. To replace such a key, it is sent a second time. A key that has
 the past deletes it.
 """
 
-import time
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -93,7 +92,7 @@ class KeyWriter:
 
     def _write_whole_keys(self, unsent: list[PendingKey], pool: ThreadPoolExecutor) -> None:
         """Restore the keys in `unsent` on their owners in parallel, retrying until each key has a final result."""
-        blocked_since_s = None
+        retries = self._primaries.plan_retries()
         while unsent:
             owners = self._primaries.owners
             by_owner: defaultdict[AdminConnection | None, list[PendingKey]] = defaultdict(list)
@@ -108,8 +107,7 @@ class KeyWriter:
                 obstacle = self._handle_replies(owner, own, replies.result(), unsent) or obstacle
             unsent += later
             if obstacle:
-                blocked_since_s = blocked_since_s or time.monotonic()
-                self._primaries.wait_for_change(obstacle, blocked_since_s)
+                self._primaries.wait_for_change(obstacle, retries)
 
     def _send(self, owner: AdminConnection, own: list[PendingKey]) -> list[Any]:
         """Restore the keys in `own` on the server `owner`, and return one reply per key. They must share a database."""

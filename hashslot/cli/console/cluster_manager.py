@@ -4,7 +4,6 @@ The work is done by the code of `hashslot cluster`.
 """
 
 import os
-import time
 from collections.abc import Sequence
 from contextlib import closing
 
@@ -18,6 +17,7 @@ from hashslot.cli.console.session import ConsoleSession
 from hashslot.cli.console.streams import print_line, print_note, warn_once, write_output
 from hashslot.cli.console.typed_replies import ERROR
 from hashslot.client.options import ConnectOptions
+from hashslot.client.waiting import Deadline, poll
 from hashslot.cluster.slots import SlotRange, expand_ranges, format_range
 from hashslot.formats.addresses import ServerAddress, explain_refused_database, explain_unused_database, parse_address
 from hashslot.formats.host_port import HostPort
@@ -35,7 +35,7 @@ _EQUIVALENTS = {
 }
 """The arguments of `hashslot cluster` for the other subcommands of redis-cli."""
 _MIN_PRIMARIES = 3
-_START_TIMEOUT_S, _START_POLL_S = 20.0, 0.1
+_START_TIMEOUT_S = 20.0
 """How long `create` waits for its nodes to listen. Scripts start both at once, and a node starts more slowly than Redis."""
 _REPORTED_KINDS = ("disagreement", "two-owners", "open", "uncovered", "not-serving", "stray-keys")
 """The kinds of problem for which redis-cli has lines of its own."""
@@ -128,9 +128,9 @@ def _create(nodes: Sequence[HostPort], options: ConsoleOptions, connect_options:
     """Create a cluster of `nodes` if the user confirms, and return the exit status. Raises: AdminError if a step fails."""
     ids = {}
     replicas = options.cluster_replicas
-    deadline_s = time.monotonic() + (options.timeout_s or options.connect_timeout_s or _START_TIMEOUT_S)
+    deadline = Deadline(options.timeout_s or options.connect_timeout_s or _START_TIMEOUT_S)
     for node in nodes:
-        member = _query_starting_node(node, connect_options, deadline_s)
+        member = _query_starting_node(node, connect_options, deadline)
         if member.keys or (member.view and len(member.view.nodes) > 1):
             print_line(
                 f"[ERR] Node {node} is not empty. Either the node already knows other nodes (check with CLUSTER NODES) "
@@ -164,20 +164,19 @@ def _create(nodes: Sequence[HostPort], options: ConsoleOptions, connect_options:
     return 0 if _print_check(observed, find_problems(observed)) else 1
 
 
-def _query_starting_node(node: HostPort, connect_options: ConnectOptions, deadline_s: float) -> ObservedNode:
-    """Return the state of `node`, waiting until `deadline_s` for it to start. Raises: NodeUnreachable."""
-    is_waiting = False
-    while True:
+def _query_starting_node(node: HostPort, connect_options: ConnectOptions, deadline: Deadline) -> ObservedNode:
+    """Return the state of `node`, waiting until `deadline` for it to start. Raises: NodeUnreachable."""
+    for attempt, _ in enumerate(poll(deadline)):
+        if attempt == 1:
+            print_note(f"Waiting for {node} to accept connections...")
         try:
             with closing(AdminConnection(node, connect_options)) as connection:
                 return query_node(connection)
         except NodeUnreachable as error:
-            if not error.may_be_starting or time.monotonic() >= deadline_s:
+            if not error.may_be_starting:
                 raise
-        if not is_waiting:
-            print_note(f"Waiting for {node} to accept connections...")
-            is_waiting = True
-        time.sleep(_START_POLL_S)
+            last_error = error
+    raise last_error
 
 
 def _ask(question: str) -> bool:

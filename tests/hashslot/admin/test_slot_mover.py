@@ -6,6 +6,7 @@ import pytest
 
 from hashslot.admin.moves import classic_move, slot_mover
 from hashslot.admin.remote.connection import AdminError, ErrorReply
+from tests.support.fakes.waiting_clock import WaitingClock
 
 MOVE = Mock(source="source", target="target", ranges=[(1, 2)])
 
@@ -89,7 +90,7 @@ def test_atomic_move_reports_the_keys_of_its_slots(monkeypatch):
 
 
 def test_setslot_is_repeated_for_a_while_if_a_replica_has_not_confirmed_it(monkeypatch):
-    monkeypatch.setattr(classic_move, "_SETSLOT_RETRY_S", 0)
+    WaitingClock(monkeypatch)
     refusal = ErrorReply("target", (), "NOREPLICAS Not enough good replicas to write.")
     connection = Mock(execute_many=Mock(side_effect=[[b"OK", refusal], [b"OK"]]))
     classic_move.send_setslot(connection, [1, 2], "NODE", "target")

@@ -4,6 +4,7 @@ import re
 import signal
 import socket
 import subprocess
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from types import SimpleNamespace
@@ -11,12 +12,13 @@ from types import SimpleNamespace
 import pytest
 from click.testing import CliRunner
 
-from hashslot.cli.console import cluster_manager, whole_cluster
+from hashslot.cli.console import whole_cluster
 from hashslot.cli.console.arguments import parse_arguments
 from hashslot.cli.console.session import ConsoleSession
 from hashslot.cli.console.typed_replies import STATUS, TypedReply
 from hashslot.cli.console.whole_cluster import MonitoredNode
 from hashslot.cli.main import main
+from hashslot.client import waiting
 from tests.support.processes.cluster import ProcessCluster
 from tests.support.processes.polling import until
 from tests.support.processes.ports import free_port
@@ -244,11 +246,14 @@ def test_create_waits_for_nodes_that_close_or_refuse_the_first_connection(cli, t
     assert refused.status == 1 and refused.errors.endswith(b"Connection refused\n")
     with ExitStack() as stack, ThreadPoolExecutor() as pool, socket.create_server(("127.0.0.1", ports[0])) as proxy:
 
-        def start_next_node(_):
+        def start_next_node():
             proxy.close()
             stack.enter_context(start("hashslot", tmp_path, "--cluster-enabled", "yes", port=ports.pop(0)))
 
         pool.submit(lambda: proxy.accept()[0].close())  # As Docker does on a published port.
-        monkeypatch.setattr(cluster_manager, "time", SimpleNamespace(monotonic=lambda: 0, sleep=start_next_node))
+        monkeypatch.setattr(waiting, "ticks_ns", lambda: 0)
+        monkeypatch.setattr(
+            waiting, "time", SimpleNamespace(sleep=lambda pause_s: start_next_node() if ports else time.sleep(pause_s))
+        )
         created = cli(*create, is_redis_cli=True)
     assert created.status == 0 and created.errors.count(b"Waiting for") == 3
