@@ -1,9 +1,7 @@
 """Experiments on a cluster that is already running: looks at it first, and removes a run's keys. Performs I/O: the lab."""
 
-import asyncio
 import secrets
 import sys
-import time
 from collections.abc import Callable, Iterable
 from contextlib import AsyncExitStack
 from itertools import islice
@@ -13,6 +11,7 @@ from msgspec import Struct
 from hashslot.admin.remote.connection import apply_url_options
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import Address
+from hashslot.client.waiting import wait_until_async
 from hashslot.formats.addresses import explain_refused_database, parse_address
 from hashslot.formats.host_port import HostPort
 from hashslot.formats.quantities import format_count
@@ -61,7 +60,7 @@ def choose_key_prefix() -> str:
 def list_shards(monitor: ClusterMonitor) -> list[list[str]]:
     """Return the IDs of each primary and its responding replicas. Shards are in the order of their first slots."""
     nodes = monitor.sample.nodes
-    responding = sorted((node for node in nodes if nodes[node].is_responding), key=lambda node: nodes[node].name)
+    responding = sorted((node for node in nodes if nodes[node].is_reachable), key=lambda node: nodes[node].name)
     primaries = dict.fromkeys(owner for _, _, owner in monitor.sample.ranges if owner)
     return [[primary, *(node for node in responding if nodes[node].entry.primary == primary)] for primary in primaries]
 
@@ -83,7 +82,8 @@ async def survey_cluster(text: str, access: ConnectOptions) -> ExistingCluster:
         try:
             lab = await open_lab(LabOptions(entry, access=access), exit_stack, lambda _: None)
         except ClusterNotFoundError as error:
-            raise ScenarioError(f"{error.problem}. Check the address, the login and the TLS options.") from None
+            advice = "" if error.has_own_remedy else " Check the address and the TLS options."
+            raise ScenarioError(error.problem + advice) from None
         nodes = {node["id"]: node for node in lab.monitor.frame["nodes"]}
         if silent := [node for node in nodes.values() if node["slots"] and not node["answers"]]:
             causes = [lab.monitor.errors.get(lab.monitor.get_address(node["id"]), node["name"]) for node in silent]
@@ -125,10 +125,12 @@ async def remove_keys(
         show(f"deleting keys: {count:,}")
         unserved += await generator.execute(batch)
         count += len(batch)
-    deadline_s = time.monotonic() + _DELETE_TIMEOUT_S
-    while unserved and time.monotonic() < deadline_s:
-        await asyncio.sleep(_DELETE_RETRY_S)
-        unserved = [*unserved[_DELETE_BATCH_KEYS:], *await generator.execute(unserved[:_DELETE_BATCH_KEYS])]
-    if unserved:
+
+    async def retry_batch() -> bool:
+        """Send some of the `unserved` requests again, and return whether none is left."""
+        unserved[:] = [*unserved[_DELETE_BATCH_KEYS:], *await generator.execute(unserved[:_DELETE_BATCH_KEYS])]
+        return not unserved
+
+    if unserved and not await wait_until_async(retry_batch, _DELETE_TIMEOUT_S, _DELETE_RETRY_S):
         count_text = format_count(len(unserved), "key")
         print(f"Warning: {count_text} with the prefix {prefix} may remain, and will expire in an hour.", file=sys.stderr)

@@ -1,18 +1,18 @@
 """`hashslot cluster failover`: promote a replica of a live primary without losing or refusing writes. Performs I/O."""
 
-import time
-
 from hashslot.admin import display
 from hashslot.admin.moves import resharding
 from hashslot.admin.options import confirm_plan
 from hashslot.admin.remote.connection import AdminError, ErrorReply
-from hashslot.admin.remote.remote_cluster import RemoteCluster, all_nodes_agree, query_node
+from hashslot.admin.remote.remote_cluster import RemoteCluster, query_node
 from hashslot.admin.remote.results import require_working
 from hashslot.client.options import ConnectOptions
+from hashslot.client.waiting import wait_until
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import NodeId
 from hashslot.health.checks import format_slots
 from hashslot.health.observed import ObservedCluster, ObservedNode
+from hashslot.health.readiness import all_nodes_agree
 
 _ATTEMPT_S = 7.0
 """How long to wait for each attempt. A node abandons a manual failover after 5 s, and reports that only in its log."""
@@ -96,12 +96,7 @@ def _wait_for_promotion(cluster: RemoteCluster, node: NodeId) -> bool:
 
     Raises: NodeUnreachable if it does not answer.
     """
-    deadline = time.monotonic() + _ATTEMPT_S
-    while not query_node(cluster.connection_to(node)).is_primary:
-        if time.monotonic() > deadline:
-            return False
-        time.sleep(0.05)
-    return True
+    return bool(wait_until(lambda: query_node(cluster.connection_to(node)).is_primary, _ATTEMPT_S))
 
 
 def _is_failover_complete(observed: ObservedCluster, node: NodeId, others: set[NodeId]) -> bool:

@@ -9,11 +9,10 @@ from msgspec import Struct, convert
 
 from hashslot.client.options import ConnectOptions, StoredLogin, TlsOptions
 from hashslot.health.summary import HealthSummary
-from hashslot.local.launching.children import LOG_FILE, SECRET_FILE
+from hashslot.local.launching.children import LOG_FILE
+from hashslot.local.observer import LocalObserver
 from hashslot.local.records.detached import find_detached
 from hashslot.local.records.run_directory import LocalServerError, has_launcher, read_own_record, read_records
-from hashslot.local.survey import survey_health
-from hashslot.node.access.launcher_login import CONTROL_USER
 
 if TYPE_CHECKING:
     from hashslot.node.settings.config import Config
@@ -114,41 +113,33 @@ def explain_conflict(host: str | None = None, port: int | None = None, directory
     return ""
 
 
-def _read_settings(server: RunningServer, options: Sequence[str] = ()) -> Config | None:
-    """Return the stored settings of `server`, or those of the node `options` if it stores none. None if they are invalid."""
+def _read_settings(server: RunningServer) -> Config | None:
+    """Return the stored settings of `server`, or None if it stores none, or they are invalid."""
     # Imported late, because they load a whole node.
     from hashslot.local.launching.cluster_dir import CorruptManifestError, read_manifest
-    from hashslot.local.spec.options import NodeOptions
     from hashslot.node.runtime.configuration import read_config
     from hashslot.node.settings.config_file import ConfigFileError
 
     try:
         stored = read_manifest(Path(server.directory))
-        mode = ["--cluster-enabled", "yes"] if server.kind == "cluster" else []
-        return read_config(mode + (stored.options if stored else NodeOptions.parse(options)).share_includes().arguments)
+        return stored and read_config(["--cluster-enabled", "yes", *stored.options.share_includes().arguments])
     except OSError, CorruptManifestError, ConfigFileError:
         return None
 
 
-def _find_login(server: RunningServer, options: Sequence[str] = (), *, is_launcher: bool = False) -> tuple[str, str] | None:
-    """Return the result of `find_tool_login` for `server`, or None if its settings are invalid."""
+def _find_login(server: RunningServer, *, is_launcher: bool = False) -> tuple[str, str]:
+    """Return the result of `find_tool_login` for `server`."""
     from hashslot.local.spec.tool_login import find_tool_login
 
-    config = _read_settings(server, options)
-    return None if config is None else find_tool_login(Path(server.directory), config, is_launcher=is_launcher)
-
-
-def read_login(server: RunningServer, options: Sequence[str]) -> Sequence[str]:
-    """Return the arguments of AUTH for `server`, which `hashslot up` has started with the node `options`."""
-    return ConnectOptions(*_find_login(server, options, is_launcher=True) or ()).credentials
+    return find_tool_login(Path(server.directory), _read_settings(server), is_launcher=is_launcher)
 
 
 def read_connect_options(server: RunningServer) -> ConnectOptions | None:
     """Return the TLS options and the stored login of `server`, or None unless this user's `hashslot up` still runs it."""
-    if not read_own_record(Path(server.directory)) or (login := _find_login(server)) is None:
+    if not read_own_record(Path(server.directory)):
         return None
     addresses = {(node.host, node.port) for node in server.nodes}
-    return ConnectOptions(tls=_build_tls_options(server), stored_login=StoredLogin(*login, addresses))
+    return ConnectOptions(tls=_build_tls_options(server), stored_login=StoredLogin(*_find_login(server), addresses))
 
 
 def _build_tls_options(server: RunningServer) -> TlsOptions | None:
@@ -174,6 +165,6 @@ def check_health(server: RunningServer, login: Sequence[str] = ()) -> HealthSumm
     except OSError as error:
         return HealthSummary("unknown", f"its TLS files cannot be loaded ({error})")
     logins: list[Sequence[str]] = [(), login] if login else [()]  # Only a node that asks for a password is sent one.
-    with suppress(OSError):
-        logins.append((CONTROL_USER, Path(server.directory, SECRET_FILE).read_text(encoding="utf-8")))
-    return survey_health([(node.host, node.port) for node in server.nodes], logins, tls)
+    if server.command != "node":
+        logins.append(ConnectOptions(*_find_login(server, is_launcher=True)).credentials)
+    return LocalObserver(logins, tls).check_health((node.host, node.port) for node in server.nodes)

@@ -15,16 +15,19 @@ from hashslot.node.runtime.kept_logins import FILE_NAME, USER_PREFIX, read_chang
 from hashslot.node.settings.config import Config
 
 
-def find_tool_login(directory: Path, config: Config, *, is_launcher: bool = False) -> tuple[str, str]:
-    """Return the user and password for the cluster in `directory`, whose stored options result in `config`.
+def find_tool_login(directory: Path, config: Config | None, *, is_launcher: bool = False) -> tuple[str, str]:
+    """Return the user and password for the cluster in `directory`, whose stored options result in `config`, if it has any.
 
     "" means the default user, or no password. Only a tool that `is_launcher` evades renamed commands, targets and faults.
     """
-    needs_secret = needs_launcher_login(config) if is_launcher else may_restrict_default_user(config)
+    if config is None:
+        needs_secret = is_launcher
+    else:
+        needs_secret = needs_launcher_login(config) if is_launcher else may_restrict_default_user(config)
     if needs_secret or _has_changed_default_user(directory):
         with suppress(OSError):
             return CONTROL_USER, (directory / SECRET_FILE).read_text(encoding="utf-8")
-    return "", config.requirepass
+    return "", "" if config is None else config.requirepass
 
 
 def _has_changed_default_user(directory: Path) -> bool:

@@ -1,70 +1,65 @@
 """The nodes of test servers: starting and stopping them, and sending them commands."""
 
 import os
-import time
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from hashslot.client.blocking import BlockingConnectionPool
-from hashslot.client.replies import Request, parse_info_fields
+from hashslot.client.replies import NodeReplyError, Request, parse_info_fields
+from hashslot.client.waiting import poll
+from hashslot.formats.host_port import HostPort
+from hashslot.health.observed import OBSERVATION_REQUESTS, ObservedNode, observe_node
 from hashslot.local.launching.launch_options import LaunchOptions
 from hashslot.local.launching.node_options import REHEARSE_SETTINGS, format_arguments
-from hashslot.local.remote_control.launcher_process import LauncherChannel, LauncherProcess
-from hashslot.local.remote_control.messages import LauncherCommand, LauncherReply, NodeHandle, NotStarted
+from hashslot.local.remote_control.launcher_client import LauncherClient
+from hashslot.local.remote_control.messages import NodeHandle, NotStarted
 from hashslot.local.remote_control.node_processes import NodeProcesses
 from hashslot.node.access.launcher_login import CONTROL_USER
 from hashslot.node.base.system_errors import ADDRESS_IN_USE
-from hashslot.node.net.clock import ticks_ns
 from hashslot.node.rehearse.rehearse_dir import DIRECTORY_NAME, RehearseDirectory
 
 Key = str | bytes
 
 _WAIT_TIMEOUT_S = 30.0
-_FIRST_PAUSE_S = 0.003
-_PAUSE_S_MAX = 0.015
-"""The pauses between polls. Shorter ones would take CPU time from the work that is awaited."""
+_POLL_INTERVAL_S = 0.015
+"""Shorter pauses between polls would take CPU time from the work that is awaited."""
 
 
-class NodeGroup:
+class NodeGroup(NodeProcesses):
     """A set of local nodes, with a privileged connection to each.
 
     Attributes:
-        processes: Kills, pauses, resumes and restarts the nodes.
-        faults: Their active faults.
         starts: How many times the whole set of nodes has been started. Existing connections are stale once this changes.
         needs_full_reset: Whether this object may have changed a node since the last reset. The nodes report their other
             clients.
     """
 
     def __init__(self, plan: Mapping[str, Any], settings: Mapping[str, str]) -> None:
-        """Store the `LaunchOptions` fields in `plan` and the nodes' `settings`; nothing runs until `launch`."""
+        """Store the `LaunchOptions` fields in `plan` and the nodes' `settings`; nothing runs until `start`."""
+        super().__init__()
         self._plan = plan
         self._settings = {**settings, **{name: value for name, value in REHEARSE_SETTINGS.items() if name not in settings}}
-        self.processes = NodeProcesses()
-        self.faults = self.processes.faults
         self.connections = BlockingConnectionPool("", CONTROL_USER.encode())
         self.starts = 0
         self.needs_full_reset = True
 
     # Lifecycle --------------------------------------------------------------------------------------------------------
 
-    def launch(self) -> LauncherProcess:
-        """Start a launcher for the configured nodes, and return it for `attach`."""
-        launcher = LauncherProcess(LaunchOptions(**self._plan, options=format_arguments(self._settings)))
-        with suppress(ImportError):
-            import redis  # noqa: F401  Overlaps with node startup, which takes twice as long as this import.
-        return launcher
-
-    def attach(self, launcher: LauncherChannel) -> None:
-        """Wait until the nodes of `launcher` are usable, and take control of them.
+    def start(self, running: LauncherClient | None = None) -> None:
+        """Start the configured nodes and wait until they are usable, or take control of those of the `running` launcher.
 
         Raises: NotStarted if they cannot be started.
         """
-        self.processes.attach(launcher)
+        self.attach(running or LauncherClient.spawn())
+        with suppress(ImportError):
+            import redis  # noqa: F401  Overlaps with the launcher's start, which takes twice as long as this import.
         try:
-            self.processes.start()
+            if running is None:
+                self.order("launch", plan=LaunchOptions(**self._plan, options=format_arguments(self._settings)))
+            else:
+                self.refresh_nodes()
         except NotStarted as error:
             if self._plan["port"] and "PYTEST_XDIST_WORKER" in os.environ and ADDRESS_IN_USE in str(error):
                 error.add_note("The workers of pytest-xdist cannot share a fixed port. Remove the port, or pytest's -n.")
@@ -79,41 +74,18 @@ class NodeGroup:
 
     def renew(self) -> None:
         """Restart all initial nodes from their kept files, and remove the nodes that were added."""
-        self.send_to_launcher(LauncherCommand("renew"))
+        self.order("renew")
         self.starts += 1
 
     def close(self) -> None:
         """Stop all nodes and remove their files."""
         self.connections.close()
-        self.processes.close()
-
-    def require_running(self) -> None:
-        """Check that the nodes have been started, and not closed.
-
-        Raises: NotStarted otherwise.
-        """
-        if not self.processes.is_attached:
-            raise NotStarted("The cluster or server is not running. Use it in a `with` statement, or call start().")
-
-    @property
-    def details(self) -> LauncherReply:
-        """The latest reply from the launcher process that runs the nodes. Raises: NotStarted if they are not running."""
-        self.require_running()
-        return self.processes.last_reply
+        super().close()
 
     @property
     def may_announce_client_addresses(self) -> bool:
         """Whether the settings, or a file that they include, may give clients other addresses than the nodes' own."""
         return any(name == "include" or name.startswith("cluster-announce-client-") for name in self._settings)
-
-    def send_to_launcher(self, command: LauncherCommand) -> None:
-        """Have the launcher execute `command`, and update `nodes`."""
-        self.require_running()
-        self.processes.execute(command)
-
-    def refresh_nodes(self) -> None:
-        """Update `nodes`, so that a node that has exited by itself counts as killed."""
-        self.send_to_launcher(LauncherCommand("status"))
 
     def read_system_ms(self) -> int:
         """Return the real Unix time in ms. It comes from the launcher, because a test may have mocked this process's."""
@@ -126,16 +98,6 @@ class NodeGroup:
         return RehearseDirectory(Path(self.details.directory) / DIRECTORY_NAME)
 
     # Nodes ------------------------------------------------------------------------------------------------------------
-
-    @property
-    def nodes(self) -> list[NodeHandle]:
-        """All nodes, oldest first, including those that are not running."""
-        return self.processes.nodes
-
-    @property
-    def running_nodes(self) -> list[NodeHandle]:
-        """The nodes that answer this object's commands: all that are neither killed nor paused."""
-        return [node for node in self.nodes if node.pid and node.number not in self.processes.paused]
 
     @property
     def reachable_nodes(self) -> list[NodeHandle]:
@@ -151,7 +113,7 @@ class NodeGroup:
         """Return "killed", "paused", "partitioned", "lagging", "slow" or "up": the first that applies."""
         if not any(member.pid for member in self.nodes if member.number == node.number):
             return "killed"
-        if node.number in self.processes.paused:
+        if self.is_paused(node):
             return "paused"
         return self.faults.describe_node(node.id)
 
@@ -196,6 +158,17 @@ class NodeGroup:
         ports = self.shared_directory.list_used_ports()
         return [node for node in self.nodes if node.port in ports]
 
+    def observe(self, nodes: Iterable[NodeHandle]) -> list[ObservedNode]:
+        """Return the state of each of `nodes`, which may be standalone servers. Raises: OSError if one gives none."""
+        self.require_running()
+        self.needs_full_reset = True
+        addresses = [HostPort(*node.address) for node in nodes]
+        replies = self.connections.execute(addresses, *OBSERVATION_REQUESTS, keeps_errors=True)
+        states = list(map(observe_node, addresses, replies))
+        if errors := [state.error for state in states if not state.is_reachable]:
+            raise NodeReplyError(errors[0])
+        return states
+
     def fetch_info(self, node: NodeHandle, *sections: str) -> dict[str, str]:
         """Return the fields of INFO `sections` on `node`."""
         return parse_info_fields(self.execute([node], ["INFO", *sections])[0][0])
@@ -216,16 +189,11 @@ def wait_until(condition: Callable[[], bool], message: str, timeout_s: float = _
 
     Raises: TimeoutError with `message` after `timeout_s`.
     """
-    deadline_ns = ticks_ns() + timeout_s * 1e9  # Unlike `time.monotonic`, freezegun does not stop this clock.
     last_error = ""
-    pause_s = _FIRST_PAUSE_S
-    while True:
+    for _ in poll(timeout_s, _POLL_INTERVAL_S):
         try:
             if condition():
                 return
         except OSError as error:
             last_error = f" ({error})"
-        if ticks_ns() > deadline_ns:
-            raise TimeoutError(message + last_error)
-        time.sleep(pause_s)
-        pause_s = min(1.5 * pause_s, _PAUSE_S_MAX)
+    raise TimeoutError(message + last_error)
