@@ -21,7 +21,7 @@ from hashslot.local.launching.readiness import require_admission
 from hashslot.local.launching.startup import READY_TIMEOUT_S
 from hashslot.local.spec import protection
 from hashslot.node.access.launcher_login import CONTROL_USER
-from hashslot.node.runtime.kept_logins import SETTINGS
+from hashslot.node.access.login_changes import SETTINGS
 from hashslot.node.settings.config import Config
 from hashslot.node.settings.setting_types import to_text
 

@@ -40,8 +40,8 @@ from hashslot.local.spec import kept_cluster
 from hashslot.local.spec.merging import change_options
 from hashslot.local.spec.options import USER_PREFIX, NodeOptions
 from hashslot.local.spec.shared_files import locate_files, refuse_streams
+from hashslot.node.access import login_changes
 from hashslot.node.base.version import HASHSLOT_VERSION
-from hashslot.node.runtime import kept_logins
 from hashslot.node.settings.config import BY_NAME, describe_ineffective_settings
 from hashslot.node.text.terminal import format_command
 
@@ -75,7 +75,7 @@ def run_restart(cluster: LiveCluster, values: Mapping[str, str], *, no_password:
         return
     if len(access.nodes) < len(setup.children) or access.is_urgent:
         access = plan_access(cluster, settings, no_password=no_password, dry_run=dry_run)
-    has_only_logins = all(name in kept_logins.SETTINGS or name.startswith(USER_PREFIX) for name in settings.names)
+    has_only_logins = all(name in login_changes.SETTINGS or name.startswith(USER_PREFIX) for name in settings.names)
     if settings and has_only_logins and all(node.reads_secret for node in access.nodes):
         _change_logins(cluster, access, yes=yes, dry_run=dry_run)
         return

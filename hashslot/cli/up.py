@@ -56,7 +56,7 @@ def run_up(given: dict[str, Any], options: Sequence[str], flags: Sequence[str], 
                 return
         if detach:
             run_attached = partial(run_up, given, options, flags, detach=False, as_json=True)
-            _run_detached(arguments, options, run_attached, as_json, may_be_running=given["port"] != 0 and not directory)
+            _run_detached(arguments, run_attached, as_json, may_be_running=given["port"] != 0 and not directory)
         else:
             _run_cluster(_build_launch_options(options, **given), given["control_port"], as_json)
     except (LaunchError, LocalServerError) as error:
@@ -180,9 +180,7 @@ def _open_control_port(launcher: Launcher, port: int | None) -> Address | None:
     return control.address
 
 
-def _run_detached(
-    arguments: Sequence[str], options: Sequence[str], run_attached: Callable[[], None], as_json: bool, may_be_running: bool
-) -> None:
+def _run_detached(arguments: Sequence[str], run_attached: Callable[[], None], as_json: bool, may_be_running: bool) -> None:
     """Start `hashslot up` with `arguments` in the background, and print its output once its nodes are ready.
 
     If `may_be_running` is true and a background cluster already has the same arguments, that cluster is reported and none
@@ -191,10 +189,10 @@ def _run_detached(
     from hashslot.local.records.detached import find_started_with, start_detached
 
     if may_be_running and (description := find_started_with(arguments)):
-        from hashslot.local.records.running import check_health, find_running, read_login
+        from hashslot.local.records.running import check_health, find_running
 
         for server in find_running(description["host"], description["port"]):
-            summary = check_health(server, read_login(server, options))
+            summary = check_health(server)
             _require_healthy(server.kind, server.url, summary.health, summary.reason)
             echo(f"Your {server.kind} {server.url} is already running with these options, and keeps its data.", err=as_json)
         _print_background_cluster(description, as_json)

@@ -24,6 +24,7 @@ from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.startup.nodes_conf import NodesConfError, is_complete, parse_nodes_conf
 from hashslot.gossip.ids import random_id
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.node.access import login_changes
 from hashslot.node.access.file import AclFileError
 from hashslot.node.aof.directory import AofDirectory
 from hashslot.node.aof.locking import is_aof_locked, lock_aof
@@ -242,7 +243,7 @@ def _keep_logins(config: Config, server: NodeServer) -> None:
     try:
         kept = kept_logins.KeptLogins(config, server.node.users, lambda: time.time_ns() // 1_000_000)
     except ValueError as error:
-        path = Path(kept_logins.FILE_NAME).absolute()
+        path = Path(login_changes.FILE_NAME).absolute()
         raise StartError(f"{path} is damaged ({error}). Delete it, and check the node's users.") from None
     if server.bus is not None:
         server.bus.logins.shared_users = kept

@@ -7,7 +7,8 @@ import ast
 
 import pytest
 
-from tests.support.sources import sources_in, walk
+from tests.support.sources import Source, sources, walk
+from tests.support.tools import ROOT
 
 ALLOWED = {
     "hashslot.node.settings.config_file": "It is the tokenizer.",
@@ -16,7 +17,9 @@ ALLOWED = {
     "hashslot.cli.console.arguments": "It reads the options of redis-cli.",
     "hashslot.experiments.cli": "It suggests NAME=VALUE for an option that click has rejected.",
     "hashslot.testing.exploration.pytest_plugin.pytest_options": "It reads the options of pytest.",
-    "deploy.image.single_server": "It looks only at the first argument.",
+    "hashslot.admin.backup.restore": "It recognizes the name of one of its own options.",
+    "hashslot.__main__": "It looks only at the first argument.",
+    "hashslot.deploy.image.single_server": "It looks only at the first argument.",
 }
 
 
@@ -32,8 +35,8 @@ def looks_for_options(tree: ast.Module) -> bool:
 
 
 def test_only_the_tokenizer_splits_node_options() -> None:
-    sources = [source for package in ("node", "hashslot", "deploy") for source in sources_in(package)]
-    assert {source.name for source in sources if looks_for_options(source.tree)} == ALLOWED.keys()
+    image = [Source(path) for path in (ROOT / "deploy" / "entrypoint.py", *(ROOT / "deploy" / "image").glob("*.py"))]
+    assert {source.name for source in (*sources(), *image) if looks_for_options(source.tree)} == ALLOWED.keys()
 
 
 @pytest.mark.parametrize("text", ["a.startswith('--')", "a.startswith((f'--{name} ', '-x'))", "a[:2] == '--'"])

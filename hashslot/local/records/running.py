@@ -13,6 +13,7 @@ from hashslot.local.launching.children import LOG_FILE
 from hashslot.local.observer import LocalObserver
 from hashslot.local.records.detached import find_detached
 from hashslot.local.records.run_directory import LocalServerError, has_launcher, read_own_record, read_records
+from hashslot.local.spec.tool_login import find_tool_login
 
 if TYPE_CHECKING:
     from hashslot.node.settings.config import Config
@@ -121,25 +122,20 @@ def _read_settings(server: RunningServer) -> Config | None:
     from hashslot.node.settings.config_file import ConfigFileError
 
     try:
-        stored = read_manifest(Path(server.directory))
-        return stored and read_config(["--cluster-enabled", "yes", *stored.options.share_includes().arguments])
+        if (stored := read_manifest(Path(server.directory))) is None:
+            return None
+        return read_config(["--cluster-enabled", "yes", *stored.options.share_includes().arguments])
     except OSError, CorruptManifestError, ConfigFileError:
         return None
-
-
-def _find_login(server: RunningServer, *, is_launcher: bool = False) -> tuple[str, str]:
-    """Return the result of `find_tool_login` for `server`."""
-    from hashslot.local.spec.tool_login import find_tool_login
-
-    return find_tool_login(Path(server.directory), _read_settings(server), is_launcher=is_launcher)
 
 
 def read_connect_options(server: RunningServer) -> ConnectOptions | None:
     """Return the TLS options and the stored login of `server`, or None unless this user's `hashslot up` still runs it."""
     if not read_own_record(Path(server.directory)):
         return None
+    login = find_tool_login(Path(server.directory), _read_settings(server))
     addresses = {(node.host, node.port) for node in server.nodes}
-    return ConnectOptions(tls=_build_tls_options(server), stored_login=StoredLogin(*_find_login(server), addresses))
+    return ConnectOptions(tls=_build_tls_options(server), stored_login=StoredLogin(*login, addresses))
 
 
 def _build_tls_options(server: RunningServer) -> TlsOptions | None:
@@ -165,6 +161,6 @@ def check_health(server: RunningServer, login: Sequence[str] = ()) -> HealthSumm
     except OSError as error:
         return HealthSummary("unknown", f"its TLS files cannot be loaded ({error})")
     logins: list[Sequence[str]] = [(), login] if login else [()]  # Only a node that asks for a password is sent one.
-    if server.command != "node":
-        logins.append(ConnectOptions(*_find_login(server, is_launcher=True)).credentials)
+    if server.command != "node":  # Reading the stored settings would take longer than the check.
+        logins.append(ConnectOptions(*find_tool_login(Path(server.directory), None, is_launcher=True)).credentials)
     return LocalObserver(logins, tls).check_health((node.host, node.port) for node in server.nodes)

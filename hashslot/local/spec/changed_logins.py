@@ -12,10 +12,18 @@ from hashslot.local.spec.merging import change_options, has_user_file
 from hashslot.local.spec.options import NodeOptions
 from hashslot.local.spec.protection import read_users
 from hashslot.node.access.launcher_login import CONTROL_USER
+from hashslot.node.access.login_changes import (
+    FILE_NAME,
+    SETTINGS,
+    USER_PREFIX,
+    LoginChanges,
+    read_changes,
+    select_lasting,
+    write_changes,
+)
 from hashslot.node.access.user import DEFAULT_USER, hash_password
 from hashslot.node.base.files import remove_durably
-from hashslot.node.runtime import kept_logins
-from hashslot.node.runtime.kept_logins import FILE_NAME, SETTINGS, USER_PREFIX, LoginChanges
+from hashslot.node.runtime.kept_logins import describe_logins
 from hashslot.node.settings.config import Config
 from hashslot.node.settings.config_rewrite import quote_user_rules
 from hashslot.node.settings.decisions import Source, choose_latest
@@ -29,8 +37,8 @@ def collect_changes(node_dirs: Iterable[Path], options: NodeOptions, config: Con
 
     Raises: LaunchError if a node's file is damaged, or two nodes have different changes without a time.
     """
-    configured = kept_logins.describe_logins(config, read_users(config))
-    copies = {path: kept_logins.select_lasting(changes, configured) for path, changes in _read_files(node_dirs).items()}
+    configured = describe_logins(config, read_users(config))
+    copies = {path: select_lasting(changes, configured) for path, changes in _read_files(node_dirs).items()}
     latest = choose_latest(copies.values())
     ignored = {name for name in latest if name not in SETTINGS} if has_user_file(config, options) else set()
     # The launcher chooses these unless an option does. An interrupted `restart` may have set an outdated secret.
@@ -47,7 +55,7 @@ def _read_files(node_dirs: Iterable[Path]) -> dict[Path, LoginChanges]:
     for node_dir in node_dirs:
         path = node_dir / FILE_NAME
         try:
-            copies[path] = kept_logins.read_changes(node_dir)
+            copies[path] = read_changes(node_dir)
         except ValueError as error:
             raise LaunchError(f"{path} is damaged ({error}). Delete it, and check the cluster's users.") from None
     return copies
@@ -98,7 +106,7 @@ def hand_over_changes(node_dirs: Iterable[Path], receiver: Path, config: Config)
     Raises: LaunchError if a file is damaged, or the others would reject that node's login; OSError.
     """
     changes = choose_latest(_read_files([receiver, *node_dirs]).values())
-    values = list_new_values(kept_logins.select_lasting(changes, kept_logins.describe_logins(config, read_users(config))))
+    values = list_new_values(select_lasting(changes, describe_logins(config, read_users(config))))
     user = values.get("masteruser", config.masteruser) or DEFAULT_USER
     password = values.get("masterauth", values.get("requirepass", config.masterauth))
     rules = values.get(USER_PREFIX + user)
@@ -107,7 +115,7 @@ def hand_over_changes(node_dirs: Iterable[Path], receiver: Path, config: Config)
             f"A command has changed the user {user}, so the running nodes would reject one that starts now. "
             "Run `hashslot restart`, which gives all nodes a login that works."
         )
-    kept_logins.write_changes(receiver, changes)
+    write_changes(receiver, changes)
 
 
 def delete_changes(node_dirs: Iterable[Path]) -> None:

@@ -6,17 +6,20 @@ the launcher's secret, which the nodes accept whatever their users (`node/access
 
 from contextlib import suppress
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from hashslot.local.launching.children import SECRET_FILE
 from hashslot.local.launching.node_options import may_restrict_default_user, needs_launcher_login
 from hashslot.node.access.launcher_login import CONTROL_USER
+from hashslot.node.access.login_changes import FILE_NAME, USER_PREFIX, read_changes
 from hashslot.node.access.user import DEFAULT_USER
-from hashslot.node.runtime.kept_logins import FILE_NAME, USER_PREFIX, read_changes
-from hashslot.node.settings.config import Config
+
+if TYPE_CHECKING:
+    from hashslot.node.settings.config import Config
 
 
 def find_tool_login(directory: Path, config: Config | None, *, is_launcher: bool = False) -> tuple[str, str]:
-    """Return the user and password for the cluster in `directory`, whose stored options result in `config`, if it has any.
+    """Return the user and password for the cluster in `directory`, whose stored options result in `config`, if known.
 
     "" means the default user, or no password. Only a tool that `is_launcher` evades renamed commands, targets and faults.
     """
