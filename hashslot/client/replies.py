@@ -109,5 +109,5 @@ def reply_to_text(reply: Any) -> str:
 
 def parse_info_fields(reply: Any) -> dict[str, str]:
     """Parse the `name:value` lines of an INFO or CLUSTER INFO reply into a dict."""
-    pairs = (line.partition(":") for line in reply_to_text(reply).splitlines() if ":" in line)
-    return {name: value for name, _, value in pairs}
+    pairs = [line.partition(":") for line in reply_to_text(reply).splitlines()]
+    return {name: value for name, colon, value in pairs if colon}

@@ -146,8 +146,13 @@ class ClusterTopology(GroupTopology):
 
     def wait_for_replicas(self) -> None:
         """Wait until the reachable replicas are in sync, and the reachable nodes serve clients."""
-        wait_until(self._are_replicas_in_sync, "a replica is not in sync")
-        wait_until(self.is_serving, "a node still reports that the cluster is down")
+
+        def is_settled() -> bool:
+            """Return whether one observation of the nodes shows both."""
+            states = self._group.observe(self._group.reachable_nodes)
+            return self._are_replicas_in_sync(states) and self._do_all_serve(states)
+
+        wait_until(is_settled, "a replica is not in sync, or a node still reports that the cluster is down")
 
     def wait_for_in_sync_sets(self) -> None:
         """Wait until every synchronous replica knows that it is in its primary's in-sync set.
@@ -163,13 +168,12 @@ class ClusterTopology(GroupTopology):
             "a replica has not joined its in-sync set",
         )
 
-    def _are_replicas_in_sync(self) -> bool:
-        """Return whether each replica and its primary both report their replication link as online.
+    def _are_replicas_in_sync(self, states: list[ObservedNode]) -> bool:
+        """Return whether each replica and its primary both report their link as online, in the reachable nodes' `states`.
 
         Unreachable nodes, fenced primaries and replicas that the test has made lag are skipped.
         """
         nodes = self._group.reachable_nodes
-        states = self._group.observe(nodes)
         view = states[0].known_nodes
         following = [state for node, state in zip(nodes, states, strict=True) if not self.is_lagging(node)]
         return all(
@@ -179,11 +183,14 @@ class ClusterTopology(GroupTopology):
         )
 
     def is_serving(self) -> bool:
-        """Return whether all reachable nodes serve.
+        """Return whether all reachable nodes serve, as far as waiting can bring that about."""
+        return self._do_all_serve(self._group.observe(self._group.reachable_nodes))
+
+    def _do_all_serve(self, states: list[ObservedNode]) -> bool:
+        """Return whether the `states` of the reachable nodes show that they serve.
 
         Also returns True if an unreachable or fenced node owns slots, because the cluster cannot recover by waiting then.
         """
-        states = self._group.observe(self._group.reachable_nodes)
         unreachable = {node.id for node in self._group.nodes} - {node.id for node in self._group.reachable_nodes}
         if any(entry.slots for entry in states[0].known_nodes.values() if entry.id in unreachable):
             return True
