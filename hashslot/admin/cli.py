@@ -25,6 +25,7 @@ from hashslot.formats.option_types import ADDRESS, ADDRESS_FOR_WRITES, NODE, NOD
 
 if TYPE_CHECKING:
     from hashslot.admin.moves.slot_mover import MoveOptions
+    from hashslot.admin.reporter import Reporter
     from hashslot.client.options import ConnectOptions
     from hashslot.formats.host_port import HostPort
 
@@ -184,34 +185,11 @@ def _build_move_options(options: dict[str, Any]) -> MoveOptions:
     return build_move_options(**{name: options[name] for name in names})
 
 
-def _plan_and_move(
-    connect_options: ConnectOptions,
-    entry: HostPort,
-    plan: Any,
-    *,
-    yes: bool,
-    dry_run: bool,
-    is_repeatable: bool = True,
-    **more_options: Any,
-) -> None:
-    """Plan slot moves for the cluster at `entry`, print them, and run them if the user confirms.
+def _build_reporter(options: dict[str, Any]) -> Reporter:
+    """Return the reporter for the values of `PLAN_OPTIONS` among a command's `options`."""
+    from hashslot.admin.reporter import TerminalReporter
 
-    The cluster must be healthy. `plan` is called with the observed cluster and returns the moves. `yes` skips the
-    question, and `dry_run` only prints. `is_repeatable` is as for `resharding.run_moves`. `more_options` holds the values
-    of `_MOVE_OPTIONS`.
-    """
-    from hashslot.admin import display
-    from hashslot.admin.moves import resharding
-    from hashslot.admin.remote.remote_cluster import RemoteCluster
-
-    move_options = _build_move_options(more_options)
-    with RemoteCluster(entry, connect_options) as remote:
-        resharding.require_healthy(remote)
-        moves = plan(remote.observed)
-        if not moves:
-            display.print_line("No slots need to move.")
-        elif resharding.confirm_and_move(remote, moves, move_options, yes=yes, dry_run=dry_run, is_repeatable=is_repeatable):
-            display.print_line("Done: all nodes agree.")
+    return TerminalReporter(options["yes"], options["dry_run"])
 
 
 @admin_command(cluster, "reshard")
@@ -243,30 +221,14 @@ def reshard(
       hashslot cluster reshard 127.0.0.1:7000 --from 3f2a --from 91c0 --to blue --slots 500 --dry-run
       hashslot cluster reshard 127.0.0.1:7000 --to 127.0.0.1:7001 --ranges 0-99,5000
     """
-    from hashslot.admin.moves.resharding import find_source_or_target, parse_slot_list
-    from hashslot.health.observed import ObservedCluster
-    from hashslot.placement import moves
+    from hashslot.admin.moves.resharding import parse_slot_list, run_reshard
 
     if (slots is None) == (ranges is None) or (ranges is not None and source_lists):
         raise click.UsageError("give either --slots (optionally with --from) or --ranges")
-    exact_slots = parse_slot_list(ranges) if ranges is not None else []
-
-    def plan(observed: ObservedCluster) -> list[moves.Move]:
-        """Return the slot moves that the `reshard` command's options ask for in the `observed` cluster.
-
-        They give the --to primary either the slots listed in --ranges, or --slots slots taken from the --from
-        primaries.
-        """
-        target_id = find_source_or_target(observed, target).id
-        if slots is None:
-            return moves.plan_reshard_of_slots(observed.slots, exact_slots, target_id)
-        source_names = [name for names in source_lists for name in names if name != "all"]
-        source_ids = [find_source_or_target(observed, name).id for name in source_names] or [
-            node for node in observed.slots if node != target_id
-        ]
-        return moves.plan_reshard(observed.slots, source_ids, target_id, slots)
-
-    _plan_and_move(connect_options, entry, plan, is_repeatable=slots is None, **more_options)
+    wanted = parse_slot_list(ranges or "") if slots is None else slots
+    sources = [name for names in source_lists for name in names if name != "all"]
+    move_options, reporter = _build_move_options(more_options), _build_reporter(more_options)
+    run_reshard(entry, connect_options, move_options, reporter, target=target, slots=wanted, sources=sources)
 
 
 _WATCH_ONLY_OPTIONS = {
@@ -357,24 +319,18 @@ def rebalance(
       hashslot cluster rebalance 127.0.0.1:7000 --by cpu
       hashslot cluster rebalance 127.0.0.1:7000 --by requests --watch
     """
-    from hashslot.admin.moves.resharding import find_primary, parse_weights
-    from hashslot.health.observed import ObservedCluster
-    from hashslot.placement import moves
+    from hashslot.admin.moves.resharding import parse_weights, run_rebalance
 
     named_weights = parse_weights(weights)
     _check_load_options(by, {"threshold": threshold, **more_options})
     if by != "slots":
         _rebalance_by_load(connect_options, entry, by, named_weights, use_empty, threshold=threshold, **more_options)
         return
-
-    def plan(observed: ObservedCluster) -> list[moves.Move]:
-        """Return the slot moves that balance the `observed` primaries according to --weight and --threshold."""
-        by_id = {find_primary(observed, name).id: weight for name, weight in named_weights}
-        return moves.plan_rebalance(
-            observed.slots, by_id, threshold=2.0 if threshold is None else threshold, use_empty=use_empty
-        )
-
-    _plan_and_move(connect_options, entry, plan, **more_options)
+    threshold = 2.0 if threshold is None else threshold
+    move_options, reporter = _build_move_options(more_options), _build_reporter(more_options)
+    run_rebalance(
+        entry, connect_options, move_options, reporter, weights=named_weights, threshold=threshold, use_empty=use_empty
+    )
 
 
 def _check_load_options(by: str, options: dict[str, Any]) -> None:
@@ -415,11 +371,10 @@ def _rebalance_by_load(
         by,
         WatchSettings(use_empty=use_empty, **given),
         _build_move_options(options),
+        _build_reporter(options),
         named_weights=named_weights,
         sample_s=options["sample_s"] or 10.0,
         watch=options["watch"],
-        yes=options["yes"],
-        dry_run=options["dry_run"],
     )
 
 
@@ -523,8 +478,7 @@ def add_node(
     replica_of: str | None,
     replica: bool,
     allow_weaker: bool,
-    yes: bool,
-    dry_run: bool,
+    **options: Any,
 ) -> None:
     """Add an empty node as a primary or a replica.
 
@@ -538,16 +492,8 @@ def add_node(
 
     if replica and replica_of:
         raise click.UsageError("--replica and --replica-of cannot be used together")
-    run_add_node(
-        new,
-        entry,
-        connect_options,
-        replica_of=replica_of,
-        replica=replica,
-        allow_weaker=allow_weaker,
-        yes=yes,
-        dry_run=dry_run,
-    )
+    reporter = _build_reporter(options)
+    run_add_node(new, entry, connect_options, reporter, replica_of=replica_of, replica=replica, allow_weaker=allow_weaker)
 
 
 @admin_command(cluster, "del-node")
@@ -566,7 +512,9 @@ def del_node(connect_options: ConnectOptions, entry: HostPort, node: str, evacua
     """
     from hashslot.admin.members.membership_commands import run_del_node
 
-    run_del_node(entry, connect_options, node, evacuate=evacuate, **more_options)
+    run_del_node(
+        entry, connect_options, node, _build_move_options(more_options), _build_reporter(more_options), evacuate=evacuate
+    )
 
 
 @admin_command(cluster, "add-shard")
@@ -576,13 +524,7 @@ def del_node(connect_options: ConnectOptions, entry: HostPort, node: str, evacua
 @CLUSTER_ARGUMENT
 @click.argument("nodes", nargs=-1, required=True, metavar="ADDRESS...", type=ADDRESS)
 def add_shard(
-    connect_options: ConnectOptions,
-    entry: HostPort,
-    nodes: tuple[HostPort, ...],
-    slots: int | None,
-    yes: bool,
-    dry_run: bool,
-    **move_args: Any,
+    connect_options: ConnectOptions, entry: HostPort, nodes: tuple[HostPort, ...], slots: int | None, **options: Any
 ) -> None:
     """Add empty nodes as a new shard, and move slots to it.
 
@@ -592,9 +534,8 @@ def add_shard(
       hashslot cluster add-shard 127.0.0.1:7000 127.0.0.1:7006 127.0.0.1:7007
     """
     from hashslot.admin.members.shard_commands import run_add_shard
-    from hashslot.admin.moves.resharding import build_move_options
 
-    run_add_shard(entry, nodes, connect_options, build_move_options(**move_args), slots=slots, yes=yes, dry_run=dry_run)
+    run_add_shard(entry, nodes, connect_options, _build_move_options(options), _build_reporter(options), slots=slots)
 
 
 @admin_command(cluster, "del-shard")
@@ -602,9 +543,7 @@ def add_shard(
 @_MOVE_OPTIONS
 @CLUSTER_ARGUMENT
 @click.argument("nodes", nargs=-1, required=True, metavar="NODE...", type=NODE)
-def del_shard(
-    connect_options: ConnectOptions, entry: HostPort, nodes: tuple[str, ...], yes: bool, dry_run: bool, **move_args: Any
-) -> None:
+def del_shard(connect_options: ConnectOptions, entry: HostPort, nodes: tuple[str, ...], **options: Any) -> None:
     """Move a shard's slots away, and remove its nodes.
 
     Name all nodes of the shard. They are reset, and keep running until you stop them.
@@ -613,16 +552,15 @@ def del_shard(
       hashslot cluster del-shard 127.0.0.1:7000 127.0.0.1:7006 127.0.0.1:7007
     """
     from hashslot.admin.members.shard_commands import run_del_shard
-    from hashslot.admin.moves.resharding import build_move_options
 
-    run_del_shard(entry, nodes, connect_options, build_move_options(**move_args), yes=yes, dry_run=dry_run)
+    run_del_shard(entry, nodes, connect_options, _build_move_options(options), _build_reporter(options))
 
 
 @admin_command(cluster, "forget")
 @PLAN_OPTIONS
 @CLUSTER_ARGUMENT
 @click.argument("node", type=NODE)
-def forget(connect_options: ConnectOptions, entry: HostPort, node: str, yes: bool, dry_run: bool) -> None:
+def forget(connect_options: ConnectOptions, entry: HostPort, node: str, **options: Any) -> None:
     """Make all nodes forget a node that is gone for good.
 
     \b
@@ -630,14 +568,14 @@ def forget(connect_options: ConnectOptions, entry: HostPort, node: str, yes: boo
     """
     from hashslot.admin.members.membership_commands import run_forget
 
-    run_forget(entry, connect_options, node, yes=yes, dry_run=dry_run)
+    run_forget(entry, connect_options, node, _build_reporter(options))
 
 
 @admin_command(cluster, "failover")
 @PLAN_OPTIONS
 @CLUSTER_ARGUMENT
 @click.argument("node", type=NODE)
-def failover(connect_options: ConnectOptions, entry: HostPort, node: str, yes: bool, dry_run: bool) -> None:
+def failover(connect_options: ConnectOptions, entry: HostPort, node: str, **options: Any) -> None:
     """Promote a replica without losing writes.
 
     Its primary becomes its replica. Writes are paused briefly, and none is refused.
@@ -647,7 +585,7 @@ def failover(connect_options: ConnectOptions, entry: HostPort, node: str, yes: b
     """
     from hashslot.admin.members.failover import run_failover
 
-    run_failover(entry, connect_options, node, yes=yes, dry_run=dry_run)
+    run_failover(entry, connect_options, node, _build_reporter(options))
 
 
 # Commands for all nodes -----------------------------------------------------------------------------------------------

@@ -1,13 +1,11 @@
-"""The output of `hashslot cluster`: tables, problem lists, progress bars and JSON. Performs I/O: the terminal."""
+"""The output of `hashslot cluster`: tables, problem lists and JSON. Performs I/O: the terminal."""
 
 import json
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from types import TracebackType
-from typing import Any, Self
+from typing import Any
 
 import click
 from rich.console import Console
-from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
 from hashslot.cluster.slots import format_range
 from hashslot.formats.host_port import HostPort
@@ -241,54 +239,3 @@ def print_repairs(observed: ObservedCluster, plan: RepairPlan) -> None:
             for repair in plan.slots
         ]
         print_table(("slots", "problem", "owner", "new owner", "keys from"), rows)
-
-
-# Progress -----------------------------------------------------------------------------------------------------------
-
-
-class ProgressBars:
-    """Progress bars for moving a total of `slots` slots and `keys` keys.
-
-    If the output is not a terminal, prints only a summary.
-    """
-
-    def __init__(self, slots: int, keys: int) -> None:
-        """Create progress bars for a total of `slots` slots and `keys` keys. There is no bar for keys if `keys` is 0.
-
-        They are shown inside a `with` block, and only on a terminal.
-        """
-        self._console = make_console()
-        self._bars = Progress(
-            TextColumn("{task.description:5}"),
-            BarColumn(),
-            MofNCompleteColumn(),
-            TimeRemainingColumn(),
-            console=self._console,
-            disable=not self._console.is_terminal,
-        )
-        self._slots = self._bars.add_task("slots", total=slots)
-        self._keys = self._bars.add_task("keys", total=keys) if keys else None
-        self.slots_moved = 0
-        self.keys_moved = 0
-
-    def advance(self, slots: int, keys: int) -> None:
-        """Advance the bars by `slots` slots and `keys` keys."""
-        self.slots_moved += slots
-        self.keys_moved += keys
-        self._bars.advance(self._slots, slots)
-        if self._keys is not None:
-            self._bars.advance(self._keys, keys)
-
-    def print_line(self, text: str) -> None:
-        """Print `text` above the bars."""
-        self._console.print(escape_text(text, keep="\n"), markup=False, soft_wrap=True)
-
-    def __enter__(self) -> Self:
-        """Start displaying the bars."""
-        self._bars.start()
-        return self
-
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
-        """Stop the bars and print how many slots were done."""
-        self._bars.stop()
-        self.print_line(f"{format_count(self.slots_moved, 'slot')} done.")

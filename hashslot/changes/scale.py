@@ -1,4 +1,4 @@
-"""`hashslot scale`: print the plan, confirm it and run it. Performs I/O."""
+"""`hashslot scale`: report the plan, confirm it and run it. A larger size of `hashslot up` uses its steps. Performs I/O."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
@@ -6,18 +6,19 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from hashslot.admin import display
+from hashslot.admin.interrupt import Interrupted
 from hashslot.admin.members import membership, resizing
 from hashslot.admin.members.failover import promote_replica
 from hashslot.admin.moves import resharding, slot_mover
 from hashslot.admin.moves.fix import fix_cluster
 from hashslot.admin.moves.slot_mover import MoveOptions
-from hashslot.admin.options import confirm_plan
 from hashslot.admin.remote.connection import AdminError, NodeUnreachable
 from hashslot.admin.remote.memory_usage import predict_overflows
 from hashslot.admin.remote.remote_cluster import RemoteCluster, query_node
+from hashslot.admin.reporter import Reporter, TerminalReporter
 from hashslot.changes.live_cluster import LiveCluster, get_host_port, wait_until_healthy, warn_of_refused_writes
 from hashslot.changes.node_settings import copy_runtime_changes
-from hashslot.changes.scale_plan import ScalePlan, plan_even_slots, plan_scale
+from hashslot.changes.scale_plan import ScalePlan, Shard, plan_even_slots, plan_scale
 from hashslot.changes.setting_changes import find_unmet_minimum
 from hashslot.formats.host_port import HostPort, split_host_port
 from hashslot.formats.quantities import format_count
@@ -25,8 +26,9 @@ from hashslot.gossip.ids import Address
 from hashslot.health.observed import ObservedCluster, ObservedNode
 from hashslot.local.errors import LaunchError
 from hashslot.local.launching.children import ChildNode
+from hashslot.local.launching.cluster_setup import ClusterSetup
 from hashslot.node.settings.config import Config
-from hashslot.placement.moves import Move
+from hashslot.placement.moves import Move, MoveError
 
 _SHARDS_FOR_FAILOVER = 3
 _RELEASE_TIMEOUT_S = 3.0
@@ -34,7 +36,7 @@ _RELEASE_TIMEOUT_S = 3.0
 
 
 def run_scale(
-    cluster: LiveCluster, shards: int | None, replicas: int | None, move_options: MoveOptions, *, yes: bool, dry_run: bool
+    cluster: LiveCluster, shards: int | None, replicas: int | None, move_options: MoveOptions, reporter: TerminalReporter
 ) -> None:
     """Give `cluster` the number of `shards` and of `replicas` per shard. None keeps that number.
 
@@ -43,11 +45,13 @@ def run_scale(
     Raises: LaunchError or AdminError if the size is impossible, the cluster is not healthy, or a step fails.
     """
     setup = cluster.setup
-    if not cluster.start_missing_nodes(yes=yes, dry_run=dry_run) or not _close_open_slots(cluster, yes=yes, dry_run=dry_run):
+    if not cluster.start_missing_nodes(yes=reporter.yes, dry_run=reporter.dry_run) or not _close_open_slots(
+        cluster, reporter
+    ):
         return
     with cluster.connect() as remote:
         resizing.wait_for_migrations(remote)
-        if not _stop_leftovers(cluster, remote, yes=yes, dry_run=dry_run):
+        if not _stop_leftovers(cluster, remote, reporter):
             return
         wait_until_healthy(remote)
         _require_local_members(cluster, remote)
@@ -59,34 +63,62 @@ def run_scale(
             membership.check_removable(remote, node, evacuate=True)
         addresses = cluster.choose_addresses(plan.new_node_count)
         lines = list(_describe(plan, addresses))
-        for line in lines:
-            display.print_line(line)
-        moves_slots = shards is not None and _print_slot_plan(remote, plan, move_options)
+        reporter.report(*lines)
+        moves_slots = shards is not None and _report_slot_plan(remote, plan, move_options, reporter)
         if lines or moves_slots:
-            _warn_of_size(shard_count, replica_count)
-            if not cluster.confirm(yes=yes, dry_run=dry_run):
+            _warn_of_size(shard_count, replica_count, reporter)
+            if not cluster.confirm(yes=reporter.yes, dry_run=reporter.dry_run):
                 return
-        elif dry_run:
-            display.print_line("Nothing needs to change.")
+        elif reporter.dry_run:
+            reporter.report("Nothing needs to change.")
             return
         # From here on, a repeated command without --replicas aims at the same number.
         setup.manifest = replace(setup.manifest, replicas=replica_count)
         try:
-            _add_nodes(cluster, remote, plan, iter(addresses))
+            _add_nodes(cluster, remote, plan, iter(addresses), reporter)
             if plan.promoted is not None:
                 promote_replica(remote, remote.refresh().members[plan.promoted.id])
             if moves_slots:
-                _move_slots(remote, plan, move_options)
-            _remove_nodes(cluster, remote, plan.removed_nodes)
+                wait_until_healthy(remote)
+                _spread_slots(remote, plan.removed_shards, move_options, reporter, is_reported=not plan.new_shards)
+            _remove_nodes(cluster, remote, plan.removed_nodes, reporter)
         finally:
             setup.manifest = replace(setup.manifest, nodes=len(setup.children))
             setup.save_manifest()
             cluster.publish_nodes()
-        _check_result(remote, shard_count, replica_count)
+        _check_result(remote, shard_count, replica_count, reporter)
 
 
-def _close_open_slots(cluster: LiveCluster, *, yes: bool, dry_run: bool) -> bool:
-    """Finish the key-by-key migrations that an interrupted run has left open. Return False if `dry_run` prevents that."""
+def join_started_nodes(setup: ClusterSetup, reporter: Reporter) -> None:
+    """Add the nodes that `hashslot up` has started for a larger size: as whole shards, and any others as replicas.
+
+    Raises: LaunchError if a step fails.
+    """
+    joining = [child for child in setup.children if child.is_joining]
+    members = [child for child in setup.children if not child.is_joining]
+    shard_count, replica_count = divmod(len(joining), setup.manifest.replicas + 1)
+    in_shards = len(joining) - replica_count
+    try:
+        with LiveCluster(setup, get_host_port(members[0])).connect() as remote:
+            resharding.require_healthy(remote)
+            for index in range(shard_count):  # As `plan_zones` expects: the primaries first, then replicas in turn.
+                _add_shard(remote, list(map(get_host_port, joining[index:in_shards:shard_count])), reporter)
+            if shard_count:
+                _spread_slots(remote, (), MoveOptions(), reporter, is_reported=False)
+            for child in joining[in_shards:]:
+                primary = membership.choose_primary_for_replica(remote.refresh(), setup.get_zone(child))
+                _add_replica(remote, get_host_port(child), primary, reporter)
+    except (AdminError, MoveError, Interrupted) as error:
+        raise LaunchError(f"Cannot add the new nodes: {error}") from None
+    for child in joining:
+        child.is_joining = False
+        child.id = setup.observe(child.address).id
+    setup.manifest = replace(setup.manifest, nodes=len(setup.children), last_line=setup.last_line)
+    setup.save_manifest()
+
+
+def _close_open_slots(cluster: LiveCluster, reporter: Reporter) -> bool:
+    """Finish the key-by-key migrations that an interrupted run has left open. Return False if a dry run prevents that."""
     with cluster.connect() as remote:
         views = [member.view for member in remote.observed.reachable_nodes if member.view]
     if not any(view.migrating or view.importing for view in views):
@@ -95,18 +127,18 @@ def _close_open_slots(cluster: LiveCluster, *, yes: bool, dry_run: bool) -> bool
     fix_cluster(
         remote.seed,
         remote.connect_options,
-        confirm=lambda _: confirm_plan(yes, dry_run, "Close these open slots first?"),
+        confirm=lambda _: reporter.confirm("Close these open slots first?"),
         strays=False,
         unreachable=False,
         on_conflict=transfer.on_conflict.value,
         pipeline=transfer.pipeline,
         migrate_timeout=transfer.timeout_s,
     )
-    return not dry_run
+    return not reporter.dry_run
 
 
-def _stop_leftovers(cluster: LiveCluster, remote: RemoteCluster, *, yes: bool, dry_run: bool) -> bool:
-    """Stop the launcher's nodes that are not members, after asking the user. Return False if `dry_run` prevents that.
+def _stop_leftovers(cluster: LiveCluster, remote: RemoteCluster, reporter: Reporter) -> bool:
+    """Stop the launcher's nodes that are not members, after asking the user. Return False if a dry run prevents that.
 
     This precedes the health check, which fails while a forgotten node still replicates a member.
     """
@@ -115,8 +147,8 @@ def _stop_leftovers(cluster: LiveCluster, remote: RemoteCluster, *, yes: bool, d
     remote.wait_until_agreed()  # One of them may be about to join.
     leftovers = list(_find_leftovers(cluster, remote))
     for child, _ in leftovers:
-        display.print_line(f"{child.name} is not a member, and stops before the rest is planned.")
-    if leftovers and not confirm_plan(yes, dry_run):
+        reporter.report(f"{child.name} is not a member, and stops before the rest is planned.")
+    if leftovers and not reporter.confirm():
         return False
     for child, is_empty in leftovers:
         cluster.remove_node(child, keeps_files=not is_empty)
@@ -198,8 +230,8 @@ def _describe(plan: ScalePlan, addresses: Sequence[Address]) -> Iterator[str]:
         yield f"{node.name} leaves its shard and stops."
 
 
-def _print_slot_plan(remote: RemoteCluster, plan: ScalePlan, move_options: MoveOptions) -> bool:
-    """Print which slots `plan` moves, and return whether it moves any.
+def _report_slot_plan(remote: RemoteCluster, plan: ScalePlan, move_options: MoveOptions, reporter: Reporter) -> bool:
+    """Report which slots `plan` moves, and return whether it moves any.
 
     Raises: AdminError if the remaining nodes cannot take their keys, or the method of `move_options` is not available.
     """
@@ -212,7 +244,7 @@ def _print_slot_plan(remote: RemoteCluster, plan: ScalePlan, move_options: MoveO
                 "the nodes offer no atomic migration, as when they emulate an older version: use --method classic, "
                 "which can lose synchronous writes if it is interrupted"
             ) from None
-        display.print_line("The slots are then spread evenly over all shards.")
+        reporter.report("The slots are then spread evenly over all shards.")
         return True
     moves = plan_even_slots(remote.observed, plan.removed_shards)
     if not moves:
@@ -220,22 +252,24 @@ def _print_slot_plan(remote: RemoteCluster, plan: ScalePlan, move_options: MoveO
     for overflow in predict_overflows(remote, moves):
         problem = overflow.describe(remote.observed.display_name(overflow.node))
         raise AdminError(f"{problem}. Keep more shards, or first run `hashslot restart --setting maxmemory=SIZE`")
-    resharding.print_moves(remote, moves, move_options, dry_run=False)
+    resharding.report_moves(remote, moves, move_options, reporter)
     return True
 
 
-def _warn_of_size(shard_count: int, replica_count: int) -> None:
-    """Print a warning if a cluster of this size does not replace a failed primary by itself."""
+def _warn_of_size(shard_count: int, replica_count: int, reporter: Reporter) -> None:
+    """Report a warning if a cluster of this size does not replace a failed primary by itself."""
     if not replica_count:
-        display.print_line("Warning: without replicas, a shard is unavailable whenever its node is down.")
+        reporter.report("Warning: without replicas, a shard is unavailable whenever its node is down.")
     elif shard_count < _SHARDS_FOR_FAILOVER:
-        display.print_line(f"Warning: with fewer than {_SHARDS_FOR_FAILOVER} shards, no failover happens by itself.")
+        reporter.report(f"Warning: with fewer than {_SHARDS_FOR_FAILOVER} shards, no failover happens by itself.")
 
 
 # Running --------------------------------------------------------------------------------------------------------------
 
 
-def _add_nodes(cluster: LiveCluster, remote: RemoteCluster, plan: ScalePlan, addresses: Iterator[Address]) -> None:
+def _add_nodes(
+    cluster: LiveCluster, remote: RemoteCluster, plan: ScalePlan, addresses: Iterator[Address], reporter: Reporter
+) -> None:
     """Start the new nodes of `plan` at `addresses`, and wait until they have joined and are in sync."""
     model = cluster.setup.children[0]
 
@@ -246,29 +280,37 @@ def _add_nodes(cluster: LiveCluster, remote: RemoteCluster, plan: ScalePlan, add
         return address
 
     for zones in plan.new_shards:
-        nodes = [start_node(zone) for zone in zones]
-        resizing.add_shard(remote, nodes)
-        display.print_line(f"The new shard has joined: {', '.join(map(str, nodes))}.")
+        _add_shard(remote, [start_node(zone) for zone in zones], reporter)
     for primary, zone in plan.new_replicas:
-        address = start_node(zone)
-        display.print_line(f"{address} copies the data of {primary.name}.")
-        for line in resizing.add_replica(remote, address, primary):
-            display.print_line(line)
+        _add_replica(remote, start_node(zone), primary, reporter)
 
 
-def _move_slots(remote: RemoteCluster, plan: ScalePlan, move_options: MoveOptions) -> None:
-    """Empty the shards that `plan` removes, and spread the slots evenly over the others."""
-    wait_until_healthy(remote)
-    moves = plan_even_slots(remote.observed, plan.removed_shards)
-    if plan.new_shards:
-        keys = resharding.print_moves(remote, moves, move_options, dry_run=False)
+def _add_shard(remote: RemoteCluster, nodes: Sequence[HostPort], reporter: Reporter) -> None:
+    """Add the running `nodes` as a primary without slots and its replicas."""
+    resizing.add_shard(remote, nodes)
+    reporter.report(f"The new shard has joined: {', '.join(map(str, nodes))}.")
+
+
+def _add_replica(remote: RemoteCluster, address: HostPort, primary: ObservedNode, reporter: Reporter) -> None:
+    """Add the running node at `address` as a replica of `primary`, and wait until it is in sync."""
+    reporter.report(f"{address} copies the data of {primary.name}.")
+    reporter.report(*resizing.add_replica(remote, address, primary))
+
+
+def _spread_slots(
+    remote: RemoteCluster, removed_shards: Sequence[Shard], options: MoveOptions, reporter: Reporter, *, is_reported: bool
+) -> None:
+    """Empty the `removed_shards`, and spread the slots evenly over the others. Report that plan unless it `is_reported`."""
+    moves = plan_even_slots(remote.observed, removed_shards)
+    if not is_reported:
+        keys = resharding.report_moves(remote, moves, options, reporter)
     else:
         keys = remote.count_keys([slot for move in moves for slot in move.slots])
-    with resizing.keep_emptied_shards(remote, [node.id for shard in plan.removed_shards for node in shard]):
-        resharding.run_moves(remote, moves, move_options, keys)
+    with resizing.keep_emptied_shards(remote, [node.id for shard in removed_shards for node in shard]):
+        resharding.run_moves(remote, moves, options, keys, reporter)
 
 
-def _remove_nodes(cluster: LiveCluster, remote: RemoteCluster, nodes: Sequence[ObservedNode]) -> None:
+def _remove_nodes(cluster: LiveCluster, remote: RemoteCluster, nodes: Sequence[ObservedNode], reporter: Reporter) -> None:
     """Remove `nodes`, which own no slots, from the cluster. Then stop them, and delete their files."""
     if not nodes:
         return
@@ -277,7 +319,7 @@ def _remove_nodes(cluster: LiveCluster, remote: RemoteCluster, nodes: Sequence[O
     addresses = {node.host for node in nodes}
     for child in [child for child in cluster.setup.children if get_host_port(child) in addresses]:
         cluster.remove_node(child)
-        display.print_line(f"{child.name} has left the cluster and stopped.")
+        reporter.report(f"{child.name} has left the cluster and stopped.")
 
 
 def _has_room(observed: ObservedCluster) -> bool:
@@ -285,7 +327,7 @@ def _has_room(observed: ObservedCluster) -> bool:
     return all(primary.write_error != "OOM" for primary in observed.primaries)
 
 
-def _check_result(remote: RemoteCluster, shard_count: int, replica_count: int) -> None:
+def _check_result(remote: RemoteCluster, shard_count: int, replica_count: int, reporter: Reporter) -> None:
     """Check that the cluster is healthy and has the requested size, and say so. Raises: AdminError otherwise."""
     with suppress(AdminError):
         remote.wait_until(_has_room, "free memory", _RELEASE_TIMEOUT_S)
@@ -295,4 +337,4 @@ def _check_result(remote: RemoteCluster, shard_count: int, replica_count: int) -
     if sizes != [replica_count] * shard_count or len(observed.primaries) != shard_count:
         raise AdminError("a failover or another command has changed the cluster meanwhile")
     warn_of_refused_writes(observed)
-    display.print_line(f"Done: {display.format_summary(observed)}")
+    reporter.report(f"Done: {display.format_summary(observed)}")

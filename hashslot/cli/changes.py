@@ -43,12 +43,13 @@ def scale(shards: int | None, replicas: int | None, method: str, yes: bool, dry_
       hashslot scale --shards 3 --replicas 2 --dry-run
     """
     from hashslot.admin.moves.slot_mover import MoveOptions
+    from hashslot.admin.reporter import TerminalReporter
     from hashslot.changes.scale import run_scale
 
     if shards is None and replicas is None:
         raise click.UsageError("Give --shards, --replicas or both.")
     with _change_cluster("scale", selection) as cluster:
-        run_scale(cluster, shards, replicas, MoveOptions(method), yes=yes, dry_run=dry_run)
+        run_scale(cluster, shards, replicas, MoveOptions(method), TerminalReporter(yes, dry_run))
 
 
 @click.command(cls=CommandWithSettings)

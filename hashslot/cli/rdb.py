@@ -2,8 +2,7 @@
 
 import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Iterator, Sequence
 from io import DEFAULT_BUFFER_SIZE
 from pathlib import Path
 
@@ -12,6 +11,7 @@ import click
 from hashslot.cli.rdb_summary import RdbSummary
 from hashslot.formats.input_file import STANDARD_INPUT, InputFile, UnreadableFileError
 from hashslot.formats.printing import echo
+from hashslot.formats.progress import ProgressBar
 from hashslot.formats.quantities import format_count
 from hashslot.formats.tables import format_table
 from hashslot.node.base.standard_streams import write_fully
@@ -34,21 +34,6 @@ class UnreadableRdbFileError(Exception):
 # Reading --------------------------------------------------------------------------------------------------------------
 
 
-@contextmanager
-def _show_progress(name: str, file: InputFile) -> Iterator[Callable[[], None]]:
-    """Show a progress bar labelled `name` for reading `file`, if stderr is a terminal. Yield the callback that moves it."""
-    if not sys.stderr.isatty():
-        yield lambda: None
-        return
-    from rich.console import Console
-    from rich.progress import BarColumn, DownloadColumn, Progress, TextColumn, TimeRemainingColumn
-
-    columns = TextColumn("{task.description}", markup=False), BarColumn(), DownloadColumn(), TimeRemainingColumn()
-    with Progress(*columns, console=Console(stderr=True), transient=True) as bar:
-        task = bar.add_task(name, total=None)
-        yield lambda: bar.update(task, total=file.size or None, completed=file.bytes_read)
-
-
 def _format_path(path: Path) -> str:
     """Return the name of `path` for messages: "standard input" for `-`."""
     return "standard input" if str(path) == STANDARD_INPUT else click.format_filename(path)
@@ -61,11 +46,11 @@ def read_records(path: Path) -> Iterator[RdbRecord]:
     """
     name, file, reader = _format_path(path), InputFile(str(path)), RdbReader()
     try:
-        with _show_progress(name, file) as update_progress:
+        with ProgressBar(name, None, "bytes") as bar:
             blocks = file.read_blocks()
             while not reader.finished and (block := next(blocks, b"")):
                 yield from reader.feed(block)
-                update_progress()
+                bar.update(file.bytes_read, file.size or None, name)
         reader.close()
     except RdbError as error:
         yield from reader.records_before_error

@@ -125,9 +125,10 @@ def _run_cluster(requested: LaunchOptions, control_port: int | None, as_json: bo
 
         statuses = launcher.wait_until_usable(echo)
         if any(child.is_joining for child in setup.children):
-            from hashslot.local.launching.growth import join_new_nodes
+            from hashslot.admin.reporter import TerminalReporter
+            from hashslot.changes.scale import join_started_nodes
 
-            join_new_nodes(setup)
+            join_started_nodes(setup, TerminalReporter())
             statuses = launcher.wait_until_usable(echo)
         health, reason = judge_started_cluster(setup)
         control = _open_control_port(launcher, control_port) if setup.settings.enable_rehearse_command else None

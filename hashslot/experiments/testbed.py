@@ -4,13 +4,17 @@ The nodes are polled only when a step needs their state, because a poll delays t
 """
 
 import asyncio
-import re
 import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from itertools import islice
 from typing import Any
 
+from hashslot.admin.members.shard_commands import run_del_shard
+from hashslot.admin.moves.key_mover import MigrateOptions
+from hashslot.admin.moves.resharding import parse_slot_list, run_rebalance, run_reshard
+from hashslot.admin.moves.slot_mover import MoveOptions
 from hashslot.client.replies import NodeReplyError, Request
 from hashslot.cluster.slots import key_slot
 from hashslot.experiments.event_loop import finish_despite_cancel
@@ -48,7 +52,6 @@ class ExperimentCluster:
 
     def __init__(self, lab: LabParts, plan: ExperimentPlan) -> None:
         """Take control of the cluster that `lab` has started or attached to for `plan`."""
-        lab.actions.on_admin_output = self._note_methods
         self._lab = lab
         self._monitor = lab.monitor
         self._plan = plan
@@ -270,24 +273,11 @@ class ExperimentCluster:
 
     async def _move_slots(self, step: PlannedStep, nodes: Sequence[str]) -> None:
         """Perform `step`, which moves slots, after any earlier such step, and note the slots that have moved."""
-        actions = self._lab.actions
-        parameters = self._plan.parameters
-        method = ["--method", parameters["method"].lower()]
-        if not self._plan.existing:  # The data is the experiment's own.
-            method.append("--allow-eviction")
-        if "pipeline" in parameters:
-            method += ["--pipeline", str(parameters["pipeline"])]
         async with self._moving:
             await self._monitor.poll()
             before = self._monitor.sample
-            if step.action == "add_shard":
-                self._spare_primaries = [host for host in self._spare_primaries if host not in step.hosts]
-                await actions.even_out_slots(*method, *(f"--weight={self._ids[host]}=0" for host in self._spare_primaries))
-            elif step.action == "remove_shard":
-                await actions.run_admin_command("del-shard", actions.find_entry_node(*nodes), *nodes, *method)
-            elif step.action == "move_slot":
-                flags = ("--to", nodes[0], "--ranges", step.value, *method)
-                await actions.run_admin_command("reshard", actions.find_entry_node(), *flags)
+            if step.action in ("add_shard", "remove_shard", "move_slot"):
+                await self._run_move_operation(step, nodes)
             else:
                 await self._balance()
             await self._monitor.poll()
@@ -295,9 +285,22 @@ class ExperimentCluster:
             for slots in find_owner_changes(before, self._monitor.sample).values():
                 self.moved_slots += slots
 
-    def _note_methods(self, output: str) -> None:
-        """Learn from the `output` of a command that has moved slots which methods it has used."""
-        self.methods.update(re.findall(r"\| (atomic|classic)\b", output))
+    async def _run_move_operation(self, step: PlannedStep, nodes: Sequence[str]) -> None:
+        """Move slots with the operation of `hashslot cluster` that `step` stands for, and note the methods that it used."""
+        actions, access, parameters = self._lab.actions, self._lab.access, self._plan.parameters
+        transfer = MigrateOptions(parameters["pipeline"]) if "pipeline" in parameters else MigrateOptions()
+        owns_data = not self._plan.existing
+        options = MoveOptions(parameters["method"].lower(), transfer, allows_eviction=owns_data)
+        if step.action == "add_shard":
+            self._spare_primaries = [host for host in self._spare_primaries if host not in step.hosts]
+            weights = [(self._ids[host], 0.0) for host in self._spare_primaries]
+            operation = partial(run_rebalance, actions.find_entry_node(), access, options, weights=weights)
+        elif step.action == "remove_shard":
+            operation = partial(run_del_shard, actions.find_entry_node(*nodes), nodes, access, options)
+        else:
+            slots = parse_slot_list(step.value)
+            operation = partial(run_reshard, actions.find_entry_node(), access, options, target=nodes[0], slots=slots)
+        self.methods |= (await actions.operate(operation)).methods
 
     async def _balance(self) -> None:
         """Run the lab's balancer until it has finished. Raises: ActionError if it fails or takes too long."""

@@ -1,21 +1,24 @@
-"""The actions that the lab can perform on a cluster. Performs I/O: sockets and subprocesses.
+"""The actions that the lab can perform on a cluster. Performs I/O: sockets.
 
-Each action returns the equivalent shell command, which the page displays. Actions that `hashslot cluster` supports run
-it as a subprocess.
+Each action returns the equivalent shell command, which the page displays. Actions that `hashslot cluster` supports call
+the same operations.
 """
 
-import asyncio
 import inspect
-import tempfile
 from annotationlib import Format
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import closing, contextmanager
 from functools import partial
 from statistics import mode
 
+from hashslot.admin.members.failover import run_failover
+from hashslot.admin.members.membership_commands import run_del_node
+from hashslot.admin.members.shard_commands import run_add_shard
+from hashslot.admin.moves.resharding import parse_slot_list, run_rebalance, run_reshard
+from hashslot.admin.moves.slot_mover import MoveOptions
 from hashslot.admin.options import to_command_line_args
+from hashslot.admin.reporter import Reporter
 from hashslot.client.asynchronous import AsyncConnection, AsyncConnectionPool, NoReplyError
-from hashslot.client.defaults import AUTH_VARIABLES
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import NodeReplyError
 from hashslot.cluster.slots import hash_tag, key_slot
@@ -27,12 +30,13 @@ from hashslot.lab.load import LoadGenerator
 from hashslot.lab.load_spec import InvalidLoadError, parse_load
 from hashslot.lab.metrics import Frame
 from hashslot.lab.monitor import ClusterMonitor
+from hashslot.lab.operations import run_operation
 from hashslot.lab.own_nodes import ActionError, OwnNodes
 from hashslot.local.remote_control.fault_table import FAULTS
 from hashslot.local.remote_control.faults import InjectedFaults
 from hashslot.local.remote_control.messages import NotStarted
-from hashslot.node.base.subprocesses import build_hashslot_command
 from hashslot.node.text.terminal import format_command
+from hashslot.placement.moves import MoveError
 
 _REQUEST_TIMEOUT_S = 5.0
 _FAULT_ACTIONS = [name for name in FAULTS if name != "drop-connections"]  # That would drop the lab's own polls too.
@@ -66,8 +70,6 @@ class LabActions:
         self._balancer = balancer
         self._access = access
         self.own_nodes = own_nodes
-        self.on_admin_output: Callable[[str], None] | None = None
-        """Receives what each `hashslot cluster` command has printed, if it has succeeded."""
         self._activities: list[str] = []
         """The long steps that are in progress, as text."""
         self._actions: dict[str, Callable[..., Awaitable[str]]] = {}
@@ -123,7 +125,7 @@ class LabActions:
                 if self.own_nodes is not None:
                     await self.own_nodes.refresh()
                 return await self._actions[action](**arguments)
-        except (ActionError, InvalidLoadError, NotStarted, NoReplyError, NodeReplyError, KeyError) as error:
+        except (ActionError, InvalidLoadError, MoveError, NotStarted, NoReplyError, NodeReplyError, KeyError) as error:
             reason = "the node has left the cluster" if isinstance(error, KeyError) else str(error)
             message = f"{_get_verb(action)} failed: {reason}"
             self._monitor.add_event("error", message)
@@ -187,7 +189,7 @@ class LabActions:
             raise ActionError(f"Cannot read cluster-node-timeout: {error}") from None
         return int(timeout_ms) / 1000
 
-    # Actions delegated to `hashslot cluster` --------------------------------------------------------------------------
+    # The operations of `hashslot cluster` -----------------------------------------------------------------------------
 
     async def _add_node(self) -> str:
         """Start a new node, add it to the cluster as an empty primary, and return the equivalent shell commands."""
@@ -208,14 +210,18 @@ class LabActions:
             raise ActionError("some slots are unserved. Heal the cluster first.")
         zones = {node["id"]: node["zone"] for node in frame["nodes"]}
         commands: list[str] = []
-        names: list[str] = []
+        addresses: list[HostPort] = []
         for zone in choose_zones_for_shard([[zones[node] for node in shard["nodes"]] for shard in frame["shards"]], count):
             added, command = await self.own_nodes.cluster.add_node(zone)
             commands.append(command)
-            names.append(str(HostPort(*added.address)))
-        with self._show_activity(f"Joining the cluster: {', '.join(names)}"):
-            commands.append(await self.run_admin_command("add-shard", self.find_entry_node(), *names, "--slots", "0"))
-        self._monitor.add_event("hint", f"{names[0]} has no slots yet. Even out the slots, or turn on automatic balancing.")
+            addresses.append(HostPort(*added.address))
+        entry = self.find_entry_node()
+        with self._show_activity(f"Joining the cluster: {', '.join(map(str, addresses))}"):
+            await self.operate(partial(run_add_shard, entry, addresses, self._access, MoveOptions(), slots=0))
+        commands.append(self._format_command("add-shard", entry, *addresses, "--slots", "0"))
+        self._monitor.add_event(
+            "hint", f"{addresses[0]} has no slots yet. Even out the slots, or turn on automatic balancing."
+        )
         return "\n".join(commands)
 
     def _find_entry_id(self, *excluded_ids: str) -> str:
@@ -233,12 +239,12 @@ class LabActions:
         partitioned = self.describe()["faults"]["partitioned"]
         return min(primaries, key=lambda node: node in partitioned)
 
-    def find_entry_node(self, *excluded_ids: str) -> str:
-        """Return the `host:port` of a responding primary other than `excluded_ids`, preferably an unpartitioned one.
+    def find_entry_node(self, *excluded_ids: str) -> HostPort:
+        """Return the address of a responding primary other than `excluded_ids`, preferably an unpartitioned one.
 
         Raises: ActionError if there is none.
         """
-        return self._get_node_name(self._find_entry_id(*excluded_ids))
+        return HostPort(*self._monitor.get_address(self._find_entry_id(*excluded_ids)))
 
     async def _switch_balancer(self, state: str) -> str:
         """Turn automatic balancing "on" or "off", and return the equivalent shell command."""
@@ -251,7 +257,9 @@ class LabActions:
         """Move all slots off the node with ID `node`, remove it and end its process. Return the shell commands."""
         name = self._get_node_name(node)
         replicas = [each.name for each in self._monitor.sample.nodes.values() if each.entry.primary == node]
-        commands = [await self.run_admin_command("del-node", self.find_entry_node(node), name, "--evacuate")]
+        entry = self.find_entry_node(node)
+        await self.operate(partial(run_del_node, entry, self._access, name, MoveOptions(), evacuate=True))
+        commands = [self._format_command("del-node", entry, name, "--evacuate")]
         for replica in replicas:
             self._monitor.add_event("hint", f"{replica} was a replica of {name}, and stays in the cluster in another shard.")
         if self.own_nodes is not None:
@@ -260,58 +268,38 @@ class LabActions:
 
     async def _rebalance(self) -> str:
         """Spread the slots evenly over all primaries, empty ones included. Return the equivalent shell command."""
-        return await self.even_out_slots()
-
-    async def even_out_slots(self, *flags: str) -> str:
-        """Run `hashslot cluster rebalance` on all primaries, with the further `flags`. Return the shell command."""
-        return await self.run_admin_command(
-            "rebalance", self.find_entry_node(), "--use-empty-primaries", "--threshold", "0", *flags
-        )
+        entry = self.find_entry_node()
+        await self.operate(partial(run_rebalance, entry, self._access, MoveOptions()))
+        return self._format_command("rebalance", entry, "--use-empty-primaries", "--threshold", "0")
 
     async def _move_slots(self, slots: str, node: str) -> str:
         """Migrate the ranges in `slots` (such as "0-99,200") to the node with ID `node`.
 
         Return the equivalent shell command.
         """
-        return await self.run_admin_command(
-            "reshard", self.find_entry_node(), "--to", self._get_node_name(node), "--ranges", slots
+        entry, name = self.find_entry_node(), self._get_node_name(node)
+        await self.operate(
+            partial(run_reshard, entry, self._access, MoveOptions(), target=name, slots=parse_slot_list(slots))
         )
+        return self._format_command("reshard", entry, "--to", name, "--ranges", slots)
 
     async def _failover(self, node: str) -> str:
         """Promote the replica with ID `node`, and return the equivalent shell command."""
-        return await self.run_admin_command("failover", self.find_entry_node(), self._get_node_name(node))
+        entry, name = self.find_entry_node(), self._get_node_name(node)
+        await self.operate(partial(run_failover, entry, self._access, name))
+        return self._format_command("failover", entry, name)
 
     def _get_node_name(self, node: str) -> str:
         """Return the `host:port` of the node with ID `node`."""
         return self._monitor.sample.nodes[node].name
 
-    async def run_admin_command(self, *args: str) -> str:
-        """Run `hashslot cluster` with `args` in a subprocess, and return the command line for display.
+    async def operate[ResultT](self, operation: Callable[[Reporter], ResultT]) -> ResultT:
+        """Run `operation` with `run_operation`. The lab's own nodes stop when that is cancelled, so they need no wait."""
+        return await run_operation(operation, finishes_step=self.own_nodes is None)
 
-        Raises: ActionError with the last line of stderr if the command fails.
-        """
-        args = (*args, *to_command_line_args(self._access))
-        command, environment = build_hashslot_command(["cluster", *args, "--yes"])
-        environment |= dict.fromkeys(AUTH_VARIABLES, self._access.password)
-        with tempfile.TemporaryFile() as output:  # Unlike a pipe, it lets the command finish after this process has ended.
-            process = await asyncio.create_subprocess_exec(
-                *command, env=environment, stdin=asyncio.subprocess.DEVNULL, stdout=output, stderr=asyncio.subprocess.PIPE
-            )
-            try:
-                _, stderr = await process.communicate()
-            except asyncio.CancelledError:
-                if self.own_nodes is not None and process.returncode is None:  # Its cluster is about to be stopped.
-                    process.kill()
-                    await process.wait()
-                raise
-            output.seek(0)
-            stdout = output.read()
-        if process.returncode:
-            last_line = stderr.decode("utf-8", "replace").strip().rpartition("\n")[2]
-            raise ActionError(last_line or f"hashslot cluster {args[0]} exited with status {process.returncode}")
-        if self.on_admin_output is not None:
-            self.on_admin_output(b"\n".join([stdout, stderr]).decode("utf-8", "replace"))
-        return format_command("hashslot", "cluster", *args)
+    def _format_command(self, *args: object) -> str:
+        """Return the shell command `hashslot cluster` with `args`, and with the lab's user and TLS options."""
+        return format_command("hashslot", "cluster", *map(str, args), *to_command_line_args(self._access))
 
     async def _change_load(self, load: str) -> str:
         """Switch the generated traffic to `load`, such as "zipf:1.1,rate=500". Return the equivalent shell command.

@@ -5,6 +5,12 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Future
 
+from hashslot.admin.remote.connection import AdminError
+from hashslot.admin.reporter import Reporter
+from hashslot.health.observed import NodeLookupError
+from hashslot.lab.own_nodes import ActionError
+from hashslot.placement.moves import MoveError
+
 
 async def run_in_background[ResultT](operation: Callable[[], ResultT]) -> ResultT:
     """Run `operation` in a thread, and return its result.
@@ -24,3 +30,22 @@ async def run_in_background[ResultT](operation: Callable[[], ResultT]) -> Result
 
     threading.Thread(target=run, name="operation", daemon=True).start()
     return await asyncio.wrap_future(outcome)
+
+
+async def run_operation[ResultT](operation: Callable[[Reporter], ResultT], *, finishes_step: bool) -> ResultT:
+    """Run `operation` without asking, and return its result.
+
+    Cancelling this call stops a move of slots. If it `finishes_step`, the call then waits until no slot is open.
+
+    Raises: ActionError if the operation fails.
+    """
+    reporter = Reporter()
+    try:
+        return await run_in_background(lambda: operation(reporter))
+    except (AdminError, MoveError, NodeLookupError) as error:
+        raise ActionError(str(error)) from None
+    except asyncio.CancelledError:
+        reporter.interrupt.stop_requested = True
+        if finishes_step:
+            await asyncio.to_thread(reporter.stop_moves)
+        raise

@@ -13,6 +13,7 @@ import click
 
 from hashslot.admin.options import with_connection_options
 from hashslot.formats.option_types import COUNTS, TAG_OPTION, Duration
+from hashslot.formats.progress import ProgressBar
 from hashslot.plan import run
 from hashslot.plan.options import DEFAULT_MONITOR_S, DEFAULT_SHARDS, PlanError, format_monitor_warning
 
@@ -142,20 +143,10 @@ def _expand_wildcards(source: str) -> list[str]:
 @contextmanager
 def _show_progress() -> Iterator[Callable[[str, float | None], None] | None]:
     """Show a progress bar if stderr is a terminal, and yield the callback that receives a source and its fraction."""
-    if not sys.stderr.isatty():
-        yield None
-        return
-    from rich.console import Console
-    from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn, TimeElapsedColumn
-
-    columns = TextColumn("{task.description}", markup=False), BarColumn(), TaskProgressColumn(), TimeElapsedColumn()
-    with Progress(*columns, console=Console(stderr=True), transient=True, refresh_per_second=4) as bar:
-        known, unknown = bar.add_task("", total=1, visible=False), bar.add_task("Reading", total=None)
+    with ProgressBar("Reading", None, "percent") as bar:
 
         def update(name: str, fraction: float | None) -> None:
             """Show that `fraction` of the input `name` has been read. If it is None or 1, show an indeterminate bar."""
-            is_known = fraction is not None and fraction < 1
-            bar.update(known, description=name, completed=fraction, visible=is_known)
-            bar.update(unknown, description=name, visible=not is_known)
+            bar.update(fraction or 0, 1 if fraction is not None and fraction < 1 else None, name)
 
-        yield update
+        yield update if bar.is_shown else None

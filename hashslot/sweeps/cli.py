@@ -5,7 +5,7 @@ import os
 import re
 import sys
 from collections.abc import Callable, Collection, Iterable, Mapping
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from itertools import product
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -15,6 +15,7 @@ import click
 from hashslot.formats.option_types import COUNTS
 from hashslot.formats.printing import echo
 from hashslot.node.base.hidden_passwords import mask_url
+from hashslot.sweeps.progress import show_runs
 
 if TYPE_CHECKING:
     from hashslot.sweeps.report import Report
@@ -188,7 +189,7 @@ def _run_and_report(name: str, parameters: Mapping[str, Any], flags: Mapping[str
     scenario = load_scenario(name)
     check_inputs_survive(flags["files"], scenario, parameters)
     seeds = range(flags["seed"], flags["seed"] + flags["seeds"])
-    with _create_progress_bar() as on_progress:
+    with show_runs() as on_progress:
         report = Report(scenario, run_sweep(scenario, parameters, seeds, flags["jobs"] or 0, on_progress))
     _print_report(report)
     write_report(report, flags["files"], flags["figure"])
@@ -251,18 +252,6 @@ def save_report(report: Report, path: Path, figure: str) -> None:
         write_output_file(path, [text.encode(errors="backslashreplace")])
     except OSError as error:
         raise ScenarioError(f"Cannot write {path}: {error.strerror}") from None
-
-
-def _create_progress_bar() -> Any:
-    """Return a context manager that shows a progress bar for simulation runs, and yields the callback that updates it.
-
-    If stderr is not a terminal, the context manager shows nothing and yields None.
-    """
-    if not sys.stderr.isatty():
-        return nullcontext()
-    from hashslot.sweeps.progress import RunProgressBar
-
-    return RunProgressBar()
 
 
 def _format_events(report: Report) -> list[str]:

@@ -17,6 +17,7 @@ import click
 from hashslot.admin.options import INTERRUPTED_STATUS, with_connection_options
 from hashslot.formats.option_types import ADDRESS_FOR_WRITES, Duration
 from hashslot.formats.printing import echo
+from hashslot.formats.progress import ProgressBar
 from hashslot.local.launching.cluster_options import (
     CommandWithSettings,
     list_given_cluster_options,
@@ -141,21 +142,14 @@ async def _run_until_signal(options: VerifyOptions, show_progress: ShowProgress)
 @contextmanager
 def _display_progress(duration_s: float) -> Iterator[ShowProgress]:
     """Yield a callback that shows progress on stderr: as a bar on a terminal, and otherwise as an occasional line."""
-    from rich.console import Console
-    from rich.progress import BarColumn, Progress, TextColumn
-
-    console = Console(stderr=True)
-    columns = (BarColumn(20), TextColumn("{task.completed:.0f} s"), TextColumn("{task.description}", markup=False))
     next_line_s = _LOG_INTERVAL_S
-
-    with Progress(*columns, console=console, transient=True, disable=not console.is_terminal) as bar:
-        task = bar.add_task("", total=duration_s)
+    with ProgressBar("", duration_s, "percent") as bar:
 
         def show(text: str, elapsed_s: float) -> None:
             """Show `text` as the current step, `elapsed_s` seconds into the run."""
             nonlocal next_line_s
-            bar.update(task, description=text, completed=elapsed_s)
-            if not console.is_terminal and elapsed_s >= next_line_s:
+            bar.update(elapsed_s, duration_s, text)
+            if not bar.is_shown and elapsed_s >= next_line_s:
                 next_line_s += _LOG_INTERVAL_S
                 echo(f"{elapsed_s:.0f} of {duration_s:.0f} s: {text}", err=True)
 

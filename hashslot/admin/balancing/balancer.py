@@ -21,6 +21,7 @@ from hashslot.admin.remote.connection import AdminError, NodeUnreachable
 from hashslot.admin.remote.memory_usage import describe_overflows, predict_overflows, require_room
 from hashslot.admin.remote.remote_cluster import RemoteCluster
 from hashslot.admin.remote.results import require_moved
+from hashslot.admin.reporter import Reporter
 from hashslot.client.options import ConnectOptions
 from hashslot.formats.host_port import HostPort
 from hashslot.formats.quantities import format_count
@@ -238,7 +239,7 @@ class Balancer:
             self._report_state(event)
             return
         self._report(event)
-        began_s, counter = time.monotonic(), _SlotCounter()
+        began_s, counter = time.monotonic(), Reporter()
         mover = SlotMover(cluster, self._move_options, counter, self.interrupt)
         try:
             for move in plan.moves:
@@ -252,13 +253,3 @@ class Balancer:
             self._policy.on_moved(counter.slots_moved, time.monotonic())
         text = f"Moved {format_count(len(slots), 'slot')} in {time.monotonic() - began_s:.1f} s."
         self._report(replace(event, kind="moved", text=text))
-
-
-class _SlotCounter:
-    """The balancer's `ProgressReporter`, which counts the slots that have moved."""
-
-    slots_moved = 0
-
-    def advance(self, slots: int, keys: int) -> None:
-        """Add `slots` to the number of slots that the balancer has moved. `keys` is ignored."""
-        self.slots_moved += slots

@@ -13,6 +13,7 @@ from hashslot.admin.moves import resharding
 from hashslot.admin.moves.slot_mover import MoveOptions
 from hashslot.admin.remote.connection import AdminError
 from hashslot.admin.remote.remote_cluster import RemoteCluster
+from hashslot.admin.reporter import Reporter
 from hashslot.client.options import ConnectOptions
 from hashslot.formats.host_port import HostPort
 from hashslot.placement.load_history import MIN_RATE, LoadHistory
@@ -30,17 +31,15 @@ def run_rebalance_by_load(
     by: str,
     settings: WatchSettings,
     move_options: MoveOptions,
+    reporter: Reporter,
     *,
     named_weights: Sequence[tuple[str, float]],
     sample_s: float,
     watch: bool,
-    yes: bool,
-    dry_run: bool,
 ) -> None:
     """Balance the cluster at `seed` by the metric `by`: once, from a sample of `sample_s` seconds, or until Ctrl-C.
 
-    `named_weights` are the values of --weight. `yes` skips the question, which `watch` never asks, and `dry_run` only
-    prints.
+    `named_weights` are the values of --weight. With `watch`, `reporter` is not asked to confirm.
 
     Raises: AdminError if the cluster is unhealthy, does not report the metric or a move fails; MoveError for a weight of 0.
     """
@@ -49,9 +48,9 @@ def run_rebalance_by_load(
         select_participants(cluster.observed.slots, weights, settings.use_empty)
         settings = replace(settings, weights=weights)
         if not watch:
-            _balance_once(cluster, by, settings, move_options, sample_s, yes=yes, dry_run=dry_run)
+            _balance_once(cluster, by, settings, move_options, sample_s, reporter)
             return
-    balancer = Balancer(seed, connect_options, _print_event, by, settings, move_options, dry_run)
+    balancer = Balancer(seed, connect_options, _print_event, by, settings, move_options, reporter.dry_run)
     with balancer.interrupt:
         balancer.run()
     display.print_line("Stopped.")
@@ -65,14 +64,7 @@ def _print_event(event: BalanceEvent) -> None:
 
 
 def _balance_once(
-    cluster: RemoteCluster,
-    by: str,
-    settings: WatchSettings,
-    move_options: MoveOptions,
-    sample_s: float,
-    *,
-    yes: bool,
-    dry_run: bool,
+    cluster: RemoteCluster, by: str, settings: WatchSettings, move_options: MoveOptions, sample_s: float, reporter: Reporter
 ) -> None:
     """Sample the load, print it with the plan, and move the slots if the user confirms."""
     resharding.require_healthy(cluster)
@@ -100,7 +92,7 @@ def _balance_once(
         display.print_line("That is within the noise of the sample, so no slots are moved. Try a longer --sample.")
     elif not plan.moves:
         display.print_line("No slots need to move.")
-    elif resharding.confirm_and_move(cluster, plan.moves, move_options, yes=yes, dry_run=dry_run):
+    elif resharding.confirm_and_move(cluster, plan.moves, move_options, reporter):
         display.print_line("Done: all nodes agree.")
 
 

@@ -2,12 +2,11 @@
 
 import time
 
-from hashslot.admin import display
 from hashslot.admin.moves import resharding
-from hashslot.admin.options import confirm_plan
 from hashslot.admin.remote.connection import AdminError, ErrorReply
 from hashslot.admin.remote.remote_cluster import RemoteCluster, query_node
 from hashslot.admin.remote.results import require_working
+from hashslot.admin.reporter import Reporter
 from hashslot.client.options import ConnectOptions
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import NodeId
@@ -20,11 +19,10 @@ _ATTEMPT_S = 7.0
 _ATTEMPTS = 3
 
 
-def run_failover(seed: HostPort, connect_options: ConnectOptions, node: str, *, yes: bool, dry_run: bool) -> None:
+def run_failover(seed: HostPort, connect_options: ConnectOptions, node: str, reporter: Reporter) -> None:
     """Promote the replica `node` with CLUSTER FAILOVER, and wait until the rest of its shard replicates it.
 
-    Does nothing if `node` is already a primary. `seed` is any node of the cluster. Prints the plan and asks for
-    confirmation first: `yes` skips the question, and `dry_run` stops after printing.
+    Does nothing if `node` is already a primary. `seed` is any node of the cluster.
 
     Raises: AdminError if the node has failed, is not in sync, lacks a database of its primary or is not elected, or
         if it or its old primary fails meanwhile.
@@ -35,18 +33,18 @@ def run_failover(seed: HostPort, connect_options: ConnectOptions, node: str, *, 
         if member.is_primary:
             if cluster.observed.has_failed(member):
                 raise AdminError(f"{member.name} has failed; start it again, and wait until it has rejoined as a replica")
-            display.print_line(f"{member.name} is already a primary.")
+            reporter.report(f"{member.name} is already a primary.")
             return
         old_primary = _require_synced_primary(cluster.observed, member)
         cluster.check_replica(member.host, old_primary)
-        display.print_line(
+        reporter.report(
             f"{member.name} replaces {old_primary.name} as the primary of "
             f"{format_slots(cluster.observed.slots.get(old_primary.id, []))}."
         )
-        if not confirm_plan(yes, dry_run):
+        if not reporter.confirm():
             return
         promote_replica(cluster, member)
-        display.print_line(f"Done: {member.name} is the primary, and {old_primary.name} its replica.")
+        reporter.report(f"Done: {member.name} is the primary, and {old_primary.name} its replica.")
 
 
 def promote_replica(cluster: RemoteCluster, member: ObservedNode) -> None:

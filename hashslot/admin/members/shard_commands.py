@@ -1,14 +1,15 @@
-"""`hashslot cluster add-shard` and `del-shard`: print the plan, confirm it and run it. Performs I/O."""
+"""`hashslot cluster add-shard` and `del-shard`: report the plan, confirm it and run it. Performs I/O."""
 
 from collections.abc import Sequence
 
 from hashslot.admin import display
 from hashslot.admin.members import membership, resizing, synchronous
 from hashslot.admin.moves import resharding
+from hashslot.admin.moves.resharding import MoveResult
 from hashslot.admin.moves.slot_mover import MoveOptions
-from hashslot.admin.options import confirm_plan
 from hashslot.admin.remote.connection import AdminError, NodeUnreachable
 from hashslot.admin.remote.remote_cluster import RemoteCluster, query_node
+from hashslot.admin.reporter import Reporter
 from hashslot.client.options import ConnectOptions
 from hashslot.formats.addresses import parse_address
 from hashslot.formats.host_port import HostPort
@@ -24,15 +25,15 @@ def run_add_shard(
     addresses: Sequence[HostPort],
     connect_options: ConnectOptions,
     move_options: MoveOptions,
+    reporter: Reporter,
     *,
     slots: int | None,
-    yes: bool,
-    dry_run: bool,
-) -> None:
+) -> MoveResult:
     """Add the empty nodes at `addresses` to the cluster at `seed` as one shard, and move `slots` slots to it.
 
     Raises: AdminError if a node is in use or lacks a needed setting, the cluster is not healthy, or a step fails.
     """
+    result = MoveResult()
     with RemoteCluster(seed, connect_options) as cluster:
         membership.reject_swapped_addresses(cluster, addresses, _ADDRESS_ORDER)
         resizing.wait_for_migrations(cluster)
@@ -40,15 +41,16 @@ def run_add_shard(
         nodes, notes = _check_new_nodes(cluster, addresses)
         first, *replicas = nodes
         share = "an equal share of the slots" if slots is None else format_count(slots, "slot")
-        display.print_line(f"{first.name} joins the cluster as a primary, and gets {share}.")
-        for line in (*(f"{replica.name} joins as its replica." for replica in replicas), *notes):
-            display.print_line(line)
-        if not confirm_plan(yes, dry_run):
-            return
+        reporter.report(f"{first.name} joins the cluster as a primary, and gets {share}.")
+        reporter.report(*(f"{replica.name} joins as its replica." for replica in replicas), *notes)
+        if not reporter.confirm():
+            return result
         primary = resizing.add_shard(cluster, addresses)
         if moves := resizing.plan_share(cluster.observed, primary.id, slots):
-            resharding.confirm_and_move(cluster, moves, move_options, yes=True, dry_run=False)
-        display.print_line(f"Done: {display.format_summary(cluster.observed)}")
+            keys = resharding.report_moves(cluster, moves, move_options, reporter)
+            result = resharding.run_moves(cluster, moves, move_options, keys, reporter)
+        reporter.report(f"Done: {display.format_summary(cluster.observed)}")
+    return result
 
 
 def _check_new_nodes(cluster: RemoteCluster, addresses: Sequence[HostPort]) -> tuple[list[ObservedNode], list[str]]:
@@ -81,18 +83,17 @@ def run_del_shard(
     names: Sequence[str],
     connect_options: ConnectOptions,
     move_options: MoveOptions,
-    *,
-    yes: bool,
-    dry_run: bool,
-) -> None:
+    reporter: Reporter,
+) -> MoveResult:
     """Move all slots away from the nodes `names`, remove those nodes from the cluster at `seed`, and reset them.
 
     Raises: AdminError if a replica of theirs is not named, the cluster is not healthy, or a step fails.
     """
+    result = MoveResult()
     with RemoteCluster(seed, connect_options) as cluster:
         resizing.wait_for_migrations(cluster)
         resharding.require_healthy(cluster)
-        leaving = {member.id: member for name in names if (member := _find_leaving_node(cluster, name))}
+        leaving = {member.id: member for name in names if (member := _find_leaving_node(cluster, name, reporter))}
         for member in leaving.values():
             membership.check_removable(cluster, member, evacuate=True)
             _require_whole_shard(cluster, member, list(leaving.values()))
@@ -101,20 +102,20 @@ def run_del_shard(
             # An empty primary that leaves too must not receive slots.
             primaries = [node for node in leaving if node in cluster.observed.slots]
             moves = plan_evacuation(cluster.observed.slots, *primaries)
-            keys = resharding.print_moves(cluster, moves, move_options, dry_run=dry_run)
+            keys = resharding.report_moves(cluster, moves, move_options, reporter)
         for member in leaving.values():
-            display.print_line(f"{member.name} {member.id[:8]} leaves the cluster and is reset.")
-        if leaving and not confirm_plan(yes, dry_run):
-            return
+            reporter.report(f"{member.name} {member.id[:8]} leaves the cluster and is reset.")
+        if leaving and not reporter.confirm():
+            return result
         if owners:
             with resizing.keep_emptied_shards(cluster, leaving):
-                resharding.run_moves(cluster, moves, move_options, keys)
-        for line in resizing.remove_nodes(cluster, leaving):
-            display.print_line(line)
-        display.print_line(f"Done: {display.format_summary(cluster.observed)}")
+                result = resharding.run_moves(cluster, moves, move_options, keys, reporter)
+        reporter.report(*resizing.remove_nodes(cluster, leaving))
+        reporter.report(f"Done: {display.format_summary(cluster.observed)}")
+    return result
 
 
-def _find_leaving_node(cluster: RemoteCluster, name: str) -> ObservedNode | None:
+def _find_leaving_node(cluster: RemoteCluster, name: str, reporter: Reporter) -> ObservedNode | None:
     """Return the member that `name` identifies, or None if it is the address of a node that has been removed already.
 
     Raises: NodeLookupError if it is neither.
@@ -131,7 +132,7 @@ def _find_leaving_node(cluster: RemoteCluster, name: str) -> ObservedNode | None
             return cluster.observed.members[node.id]
         if node.entry.slots:
             raise
-    display.print_line(f"{name} is not a member of this cluster.")
+    reporter.report(f"{name} is not a member of this cluster.")
     return None
 
 

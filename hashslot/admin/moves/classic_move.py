@@ -13,7 +13,6 @@ import time
 from collections import deque
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
-from typing import Protocol
 
 from hashslot.admin.interrupt import InterruptHandler
 from hashslot.admin.moves.key_mover import KeyMover, MigrateOptions
@@ -21,6 +20,7 @@ from hashslot.admin.remote.connection import AdminConnection, AdminError, Comman
 from hashslot.admin.remote.databases import count_slot_keys
 from hashslot.admin.remote.memory_usage import MAKE_ROOM, estimate_total_bytes, predict_overflows, query_memory
 from hashslot.admin.remote.remote_cluster import RemoteCluster
+from hashslot.admin.reporter import Reporter
 from hashslot.client.replies import reply_to_text
 from hashslot.gossip.ids import NodeId
 from hashslot.health.checks import format_slots
@@ -41,13 +41,6 @@ _BUFFER_BYTES = 1 << 20
 """The most memory that is set aside for the target's input buffer, which holds the same keys once more."""
 
 
-class ProgressReporter(Protocol):
-    """Receives progress reports from slot moves and repairs."""
-
-    def advance(self, slots: int, keys: int) -> None:
-        """Report that `slots` more slots and `keys` more keys have been moved."""
-
-
 class ClassicMove:
     """Executes one `Move` key by key. Workers take batches until none is left, one fails, or the user interrupts."""
 
@@ -56,7 +49,7 @@ class ClassicMove:
         cluster: RemoteCluster,
         move: Move,
         migrate_options: MigrateOptions,
-        progress: ProgressReporter,
+        progress: Reporter,
         interrupt: InterruptHandler,
         *,
         allows_eviction: bool,

@@ -6,7 +6,6 @@ from typing import NoReturn
 from msgspec.structs import replace
 
 from hashslot.admin import display
-from hashslot.admin.interrupt import InterruptHandler
 from hashslot.admin.moves.key_mover import MigrateOptions, OnConflict
 from hashslot.admin.moves.repairer import Repairer, introduce_nodes
 from hashslot.admin.remote.connection import AdminError, ErrorReply
@@ -14,6 +13,7 @@ from hashslot.admin.remote.health_check import find_unfinished_restore
 from hashslot.admin.remote.memory_usage import predict_overflows, require_room
 from hashslot.admin.remote.remote_cluster import RemoteCluster
 from hashslot.admin.remote.results import report_evictions
+from hashslot.admin.reporter import TerminalReporter
 from hashslot.client.options import ConnectOptions
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.detector import quorum
@@ -79,12 +79,9 @@ def fix_cluster(
             plan = _build_plan(cluster, strays, unreachable)  # The nodes that just met may have resolved some problems.
         slots = sum(len(repair.slots) for repair in plan.slots)
         targets = {repair.new_owner for repair in plan.slots if repair.key_sources}
-        with (
-            report_evictions(cluster, targets, display.print_line),
-            InterruptHandler(display.print_line) as interrupt,
-            display.ProgressBars(slots, 0) as bars,
-        ):
-            Repairer(cluster, migrate_options, bars, interrupt).run(plan.slots)
+        reporter = TerminalReporter()
+        with report_evictions(cluster, targets, reporter.report), reporter.track_moves(slots, 0):
+            Repairer(cluster, migrate_options, reporter, reporter.interrupt).run(plan.slots)
         cluster.refresh()
         cluster.let_gossip_settle(_SETTLE_S)
         problems = [*cluster.find_problems(strays=strays), *find_unfinished_restore(cluster)]

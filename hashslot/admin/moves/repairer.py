@@ -8,10 +8,11 @@ from collections.abc import Callable, Sequence
 
 from hashslot.admin.interrupt import Interrupted, InterruptHandler
 from hashslot.admin.members import membership
-from hashslot.admin.moves.classic_move import ProgressReporter, announce_owner, close_empty_imports, send_setslot
+from hashslot.admin.moves.classic_move import announce_owner, close_empty_imports, send_setslot
 from hashslot.admin.moves.key_mover import KeyMover, MigrateOptions, OnConflict
 from hashslot.admin.remote.connection import AdminError, CommandArg, raise_first_error
 from hashslot.admin.remote.remote_cluster import RemoteCluster
+from hashslot.admin.reporter import Reporter
 from hashslot.gossip.ids import NodeId
 from hashslot.health.checks import format_slots
 from hashslot.health.observed import ObservedCluster
@@ -57,7 +58,7 @@ class Repairer:
         self,
         cluster: RemoteCluster,
         migrate_options: MigrateOptions,
-        progress: ProgressReporter,
+        progress: Reporter,
         interrupt: InterruptHandler,
     ) -> None:
         """Prepare to repair the slots of `cluster` that have no owner, stray keys or an unfinished migration.

@@ -1,25 +1,105 @@
-"""Steps shared by the commands that move slots: parse options, check health, confirm the plan and run it. Performs I/O."""
+"""`reshard`, `rebalance`, and the steps of all operations that move slots: check, confirm and run the plan. Performs I/O."""
 
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
-from hashslot.admin import display
-from hashslot.admin.interrupt import Interrupted, InterruptHandler
+from msgspec import Struct
+
+from hashslot.admin.interrupt import Interrupted
 from hashslot.admin.members.synchronous import require_synchronous_targets
 from hashslot.admin.moves.key_mover import MigrateOptions, OnConflict
 from hashslot.admin.moves.readable_keys import require_readable_keys
 from hashslot.admin.moves.slot_mover import CLASSIC, MoveOptions, SlotMover, choose_protocol
-from hashslot.admin.options import confirm_plan
 from hashslot.admin.remote.connection import AdminError
 from hashslot.admin.remote.memory_usage import describe_overflows, predict_overflows, require_room
 from hashslot.admin.remote.remote_cluster import RemoteCluster
 from hashslot.admin.remote.results import report_evictions, require_moved
+from hashslot.admin.reporter import Reporter
+from hashslot.client.options import ConnectOptions
 from hashslot.cluster.slots import SlotError, format_range, parse_slot, slots_to_ranges
+from hashslot.formats.host_port import HostPort
 from hashslot.formats.sentences import end_sentence
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.health.checks import KeyCounts, find_blocking_problems
 from hashslot.health.observed import ObservedCluster, ObservedNode
-from hashslot.placement.moves import Move, MoveError
+from hashslot.placement.moves import Move, MoveError, plan_rebalance, plan_reshard, plan_reshard_of_slots
+
+
+class MoveResult(Struct, frozen=True):
+    """What an operation has moved: a number of slots, with the `methods` "atomic", "classic" or both."""
+
+    slot_count: int = 0
+    methods: frozenset[str] = frozenset()
+
+
+def run_reshard(
+    seed: HostPort,
+    connect_options: ConnectOptions,
+    move_options: MoveOptions,
+    reporter: Reporter,
+    *,
+    target: str,
+    slots: int | Sequence[int],
+    sources: Sequence[str] = (),
+) -> MoveResult:
+    """Give the primary `target` the listed `slots`, or that number from the primaries `sources`, by default all others.
+
+    Raises: AdminError if the cluster at `seed` is not healthy or a move fails; NodeLookupError or MoveError.
+    """
+
+    def plan(observed: ObservedCluster) -> list[Move]:
+        """Return the moves for the `observed` cluster."""
+        target_id = find_source_or_target(observed, target).id
+        if not isinstance(slots, int):
+            return plan_reshard_of_slots(observed.slots, slots, target_id)
+        source_ids = [find_source_or_target(observed, name).id for name in sources]
+        others = [node for node in observed.slots if node != target_id]
+        return plan_reshard(observed.slots, source_ids or others, target_id, slots)
+
+    return _plan_and_move(seed, connect_options, plan, move_options, reporter, is_repeatable=not isinstance(slots, int))
+
+
+def run_rebalance(
+    seed: HostPort,
+    connect_options: ConnectOptions,
+    move_options: MoveOptions,
+    reporter: Reporter,
+    *,
+    weights: Sequence[tuple[str, float]] = (),
+    threshold: float = 0.0,
+    use_empty: bool = True,
+) -> MoveResult:
+    """Even out the slots of the cluster at `seed`, as `plan_rebalance` does. `weights` has the names of primaries.
+
+    Raises: AdminError if the cluster is not healthy or a move fails; NodeLookupError or MoveError.
+    """
+
+    def plan(observed: ObservedCluster) -> list[Move]:
+        """Return the moves for the `observed` cluster."""
+        by_id = {find_primary(observed, name).id: weight for name, weight in weights}
+        return plan_rebalance(observed.slots, by_id, threshold=threshold, use_empty=use_empty)
+
+    return _plan_and_move(seed, connect_options, plan, move_options, reporter, is_repeatable=True)
+
+
+def _plan_and_move(
+    seed: HostPort,
+    connect_options: ConnectOptions,
+    plan: Callable[[ObservedCluster], list[Move]],
+    options: MoveOptions,
+    reporter: Reporter,
+    *,
+    is_repeatable: bool,
+) -> MoveResult:
+    """Check that the cluster at `seed` is healthy, and pass the moves that `plan` returns for it to `confirm_and_move`."""
+    with RemoteCluster(seed, connect_options) as cluster:
+        require_healthy(cluster)
+        if not (moves := plan(cluster.observed)):
+            reporter.report("No slots need to move.")
+        elif result := confirm_and_move(cluster, moves, options, reporter, is_repeatable=is_repeatable):
+            reporter.report("Done: all nodes agree.")
+            return result
+    return MoveResult()
 
 
 def build_move_options(
@@ -72,27 +152,17 @@ def find_source_or_target(observed: ObservedCluster, name: str) -> ObservedNode:
 
 
 def confirm_and_move(
-    cluster: RemoteCluster,
-    moves: Sequence[Move],
-    options: MoveOptions,
-    *,
-    yes: bool,
-    dry_run: bool,
-    is_repeatable: bool = True,
-) -> bool:
-    """Print the slot `moves`, ask the user to confirm, run them and check the result.
+    cluster: RemoteCluster, moves: Sequence[Move], options: MoveOptions, reporter: Reporter, *, is_repeatable: bool = True
+) -> MoveResult | None:
+    """Report the slot `moves` and, if `reporter` confirms them, pass them to `run_moves`. Return None otherwise.
 
-    `yes` skips the question; if the user declines, the process exits with status 1. Returns True if the moves were run,
-    or False if `dry_run` only printed them. `is_repeatable` is as for `run_moves`.
-
-    Raises: AdminError if `print_moves` refuses the plan, or a move fails; Interrupted on Ctrl-C.
+    Raises: AdminError if `report_moves` refuses the plan, or a move fails; Interrupted on Ctrl-C.
     """
-    keys = print_moves(cluster, moves, options, dry_run=dry_run)
+    keys = report_moves(cluster, moves, options, reporter)
     slot_count, key_count = _count_moved(moves, keys)
-    if not confirm_plan(yes, dry_run, f"Move {slot_count:,} slots with {key_count:,} keys?"):
-        return False
-    run_moves(cluster, moves, options, keys, is_repeatable=is_repeatable)
-    return True
+    if not reporter.confirm(f"Move {slot_count:,} slots with {key_count:,} keys?"):
+        return None
+    return run_moves(cluster, moves, options, keys, reporter, is_repeatable=is_repeatable)
 
 
 def check_moves(cluster: RemoteCluster, moves: Sequence[Move], options: MoveOptions) -> list[str]:
@@ -111,28 +181,32 @@ def check_moves(cluster: RemoteCluster, moves: Sequence[Move], options: MoveOpti
     return protocols
 
 
-def print_moves(cluster: RemoteCluster, moves: Sequence[Move], options: MoveOptions, *, dry_run: bool) -> KeyCounts:
-    """Check and print the slot `moves`, and return the number of keys in their slots.
+def report_moves(cluster: RemoteCluster, moves: Sequence[Move], options: MoveOptions, reporter: Reporter) -> KeyCounts:
+    """Check and report the slot `moves`, and return the number of keys in their slots.
 
-    Raises: AdminError if `check_moves` does or, except in a `dry_run`, if the keys will not fit on a target that may not
+    Raises: AdminError if `check_moves` does or, except in a dry run, if the keys will not fit on a target that may not
         evict others.
     """
     protocols = check_moves(cluster, moves, options)
     keys = cluster.count_keys([slot for move in moves for slot in move.slots])
-    display.print_moves(cluster.observed, moves, protocols, keys)
-    display.print_slot_counts(cluster.observed, moves)
+    reporter.report_moves(cluster.observed, moves, protocols, keys)
     overflows = predict_overflows(cluster, moves)
-    for line in describe_overflows(cluster, overflows):
-        display.print_line(line)
-    if not dry_run:
+    reporter.report(*describe_overflows(cluster, overflows))
+    if not reporter.dry_run:
         require_room(cluster, overflows, allows_eviction=options.allows_eviction)
     return keys
 
 
 def run_moves(
-    cluster: RemoteCluster, moves: Sequence[Move], options: MoveOptions, keys: KeyCounts, *, is_repeatable: bool = True
-) -> None:
-    """Run the slot `moves` with progress bars, and check the result. `keys` is the result of `print_moves`.
+    cluster: RemoteCluster,
+    moves: Sequence[Move],
+    options: MoveOptions,
+    keys: KeyCounts,
+    reporter: Reporter,
+    *,
+    is_repeatable: bool = True,
+) -> MoveResult:
+    """Run the slot `moves`, and check the result. `keys` is the result of `report_moves`.
 
     `is_repeatable` is false for `reshard --slots`, which would plan the whole number of slots again. Its errors then
     say how to move only the rest.
@@ -140,10 +214,12 @@ def run_moves(
     Raises: AdminError if a move fails; Interrupted on Ctrl-C.
     """
     advice = "run the same command again" if is_repeatable else _advise_exact_slots(moves)
+    slot_count, key_count = _count_moved(moves, keys)
+    mover = SlotMover(cluster, options, reporter, reporter.interrupt, keys)
     try:
-        with report_evictions(cluster, {move.target for move in moves}, display.print_line):
-            with InterruptHandler(display.print_line) as interrupt, display.ProgressBars(*_count_moved(moves, keys)) as bars:
-                SlotMover(cluster, options, bars, interrupt, keys).run(moves)
+        with report_evictions(cluster, {move.target for move in moves}, reporter.report):
+            with reporter.track_moves(slot_count, key_count):
+                mover.run(moves)
             require_moved(cluster, moves)
     except AdminError as error:
         if is_repeatable:
@@ -153,6 +229,7 @@ def run_moves(
         raise Interrupted(f"{error}. To finish, {advice}") from None
     except KeyboardInterrupt:
         raise Interrupted(f"interrupted. To finish, run `fix` if `check` reports an open slot, and then {advice}") from None
+    return MoveResult(slot_count, frozenset(mover.methods))
 
 
 def _advise_exact_slots(moves: Sequence[Move]) -> str:

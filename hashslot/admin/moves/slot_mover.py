@@ -10,12 +10,13 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 
 from hashslot.admin.interrupt import Interrupted, InterruptHandler
-from hashslot.admin.moves.classic_move import ClassicMove, ProgressReporter
+from hashslot.admin.moves.classic_move import ClassicMove
 from hashslot.admin.moves.key_mover import MigrateOptions
 from hashslot.admin.remote.connection import AdminError, CommandArg, ErrorReply
 from hashslot.admin.remote.memory_usage import MAKE_ROOM
 from hashslot.admin.remote.remote_cluster import RemoteCluster, reply_to_dict
 from hashslot.admin.remote.results import require_working
+from hashslot.admin.reporter import Reporter
 from hashslot.client.replies import reply_to_text
 from hashslot.gossip.ids import NodeId
 from hashslot.health.checks import format_slots
@@ -118,7 +119,7 @@ class SlotMover:
         self,
         cluster: RemoteCluster,
         options: MoveOptions,
-        progress: ProgressReporter,
+        progress: Reporter,
         interrupt: InterruptHandler,
         key_counts: Mapping[NodeId, Mapping[int, int]] | None = None,
     ) -> None:
@@ -132,6 +133,8 @@ class SlotMover:
         self._options = options
         self._progress = progress
         self._interrupt = interrupt
+        self.methods: set[str] = set()
+        """How slots have moved: "atomic", "classic" or both."""
 
     def run(self, moves: Sequence[Move]) -> None:
         """Migrate the slots of each of `moves`, in order, from its source node to its target node.
@@ -144,6 +147,7 @@ class SlotMover:
         for move in moves:
             self._stop_if_requested()
             protocol = choose_protocol(self._cluster, move, self._options.method)
+            self.methods.add("classic" if protocol == CLASSIC else "atomic")
             if protocol == CLASSIC:
                 self._move_key_by_key(move)
                 continue

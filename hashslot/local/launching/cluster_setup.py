@@ -255,7 +255,7 @@ class ClusterSetup:
         return describe_merge(merge, was_remembered=stored.last_line is not None and not stored.inherited_options)
 
     def _remember_line(self) -> None:
-        """Put the requested line into the manifest. A larger size stays new until its nodes have joined (`growth.py`)."""
+        """Put the requested line into the manifest. A larger size stays new until its nodes have joined."""
         line = self.last_line
         if not self.is_new and self.manifest.last_line is None and line == UpLine():
             return  # A start with only --dir shows nothing about the line that an earlier version was given.

@@ -26,18 +26,6 @@ if TYPE_CHECKING:
 _MIGRATE_TIMEOUT_MS = 20_000
 
 
-class _SilentProgress:
-    """A `ProgressReporter` that shows nothing."""
-
-    def advance(self, slots: int, keys: int) -> None:
-        """Ignore the progress."""
-        return
-
-    def print_line(self, text: str) -> None:
-        """Ignore the message."""
-        return
-
-
 class SlotMoves:
     """Moves the slots of a test cluster. The methods of `Cluster` document the arguments and the errors.
 
@@ -178,14 +166,14 @@ class SlotMoves:
 
     def run_moves(self, remote: RemoteCluster, moves: Sequence[Move], method: str = "auto") -> None:
         """Run `moves` with the `method` of `hashslot cluster reshard`, and wait until all nodes know the new owners."""
-        from hashslot.admin.interrupt import InterruptHandler
         from hashslot.admin.moves.slot_mover import MoveOptions, SlotMover, find_atomic_protocol
+        from hashslot.admin.reporter import Reporter
 
         if not all(find_atomic_protocol(remote, move) for move in moves):
             method = "classic"  # The test has chosen to emulate a version that has no other, even in synchronous mode.
-        progress = _SilentProgress()
+        reporter = Reporter()
         options = MoveOptions(method, allows_eviction=True)
-        SlotMover(remote, options, progress, InterruptHandler(progress.print_line)).run(moves)
+        SlotMover(remote, options, reporter, reporter.interrupt).run(moves)
         self._wait_for_new_owners()
         self._topology.wait_for_replicas()
 

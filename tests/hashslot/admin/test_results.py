@@ -9,9 +9,9 @@ import pytest
 from hashslot.admin import call
 from hashslot.admin.discarded import discarded_commands
 from hashslot.admin.members import failover
-from hashslot.admin.moves import resharding
 from hashslot.admin.moves.repairer import Repairer
 from hashslot.admin.moves.slot_mover import SlotMover
+from hashslot.admin.reporter import TerminalReporter
 from hashslot.lab.recording import read_frames
 from tests.support.admin_tool import run
 from tests.support.faults.admin_faults import discard_first_half, execute, inject, interrupt, kill
@@ -68,7 +68,7 @@ def test_reshard_fails_if_the_target_cannot_write_the_keys(disk, start_nodes, mo
     options = ("--appendonly", "yes", "--cluster-config-file", str(tmp_path / "nodes.conf"))  # Or the node would exit.
     source, target = create(start_nodes(1) | start_nodes(1, *options, parent=tmp_path / "disk"))
     execute(source, "SET", KEY_IN_SLOT_0, os.urandom(100_000))
-    inject(monkeypatch, resharding, "confirm_plan", disk.fill)
+    inject(monkeypatch, TerminalReporter, "confirm", disk.fill)
     timeout = ("--migrate-timeout", "3s") if method == "classic" else ()  # The target replies only once it has written.
     run("reshard", source, "--to", target, "--ranges", 0, "--method", method, *timeout, "--yes", status=1)
     disk.free()
@@ -85,7 +85,7 @@ def test_reshard_reports_evictions_that_the_plan_did_not_foresee(start_nodes, mo
         execute(source, "SET", f"{KEY_IN_SLOT_0}{number}", os.urandom(100_000))
         execute(target, "SET", f"{{{KEY_IN_SLOT_12182}}}{number}", os.urandom(100_000))
     limit = execute(target, "INFO", "memory")["used_memory"] + 2_000_000
-    inject(monkeypatch, resharding, "confirm_plan", lambda: execute(target, "CONFIG", "SET", "maxmemory", limit))
+    inject(monkeypatch, TerminalReporter, "confirm", lambda: execute(target, "CONFIG", "SET", "maxmemory", limit))
     command = ("reshard", source, "--to", target, "--ranges", 0, "--method", method, "--yes")
     if method == "classic":  # It measures the room again before it opens a slot.
         assert "will not fit" in run(*command, status=1).output and execute(target, "DBSIZE") == 40
