@@ -14,12 +14,8 @@ from hashslot.formats.printing import echo
 if TYPE_CHECKING:
     from hashslot.formats.addresses import ServerAddress
 
-    _ParamType = click.ParamType[Any]
-else:
-    _ParamType = click.ParamType  # Older versions of click have no type parameter.
 
-
-class OptionType(_ParamType):
+class OptionType(click.ParamType):  # type: ignore[type-arg]
     """A kind of value, which the help calls `name`."""
 
     def __init__(self, name: str, parse: Callable[[str], object]) -> None:

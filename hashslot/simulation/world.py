@@ -9,8 +9,7 @@ from hashslot.cluster import events
 from hashslot.cluster.settings import MachineSettings
 from hashslot.cluster.topology import build_saved_state, plan_topology
 from hashslot.gossip.ids import Address, NodeId
-from hashslot.gossip.members import FAIL, HANDSHAKE, PFAIL
-from hashslot.gossip.messages import SLOT_COUNT, Message
+from hashslot.gossip.messages import Message
 from hashslot.simulation.network import ConnectionEnd, NetworkFaults, SimClock, SimConnection, SimNetwork
 from hashslot.simulation.nodes import SimNode
 
@@ -84,29 +83,12 @@ class World:
         """
         return SimNode(self, name, ip, settings)
 
-    def start_new_nodes(self, count: int) -> list[SimNode]:
-        """Add and start `count` nodes that do not know each other."""
-        nodes = [self.add_node() for _ in range(count)]
-        for node in nodes:
-            node.start()
-        return nodes
-
     def start_planned_cluster(self, count: int, replicas: int) -> list[SimNode]:
         """Start `count` nodes from a precomputed topology with `replicas` replicas per primary, as `hashslot up` does."""
         nodes = [self.add_node() for _ in range(count)]
         layout = plan_topology([Address(node.ip, PORT, BUS_PORT) for node in nodes], replicas, self.random)
         for node, planned in zip(nodes, layout, strict=True):
             node.start(build_saved_state(layout, planned.id))
-        return nodes
-
-    def create_cluster_by_meet(self, primaries: int) -> list[SimNode]:
-        """Start `primaries` nodes and form a cluster as redis-cli does: assign slots and config epochs, then send MEETs."""
-        nodes = self.start_new_nodes(primaries)
-        for index, node in enumerate(nodes):
-            first, end = (round(position * SLOT_COUNT / primaries) for position in (index, index + 1))
-            node.apply_effects(node.cluster.operations.add_slots(range(first, end), self.now_ms))
-            node.apply_effects(node.cluster.operations.set_config_epoch(index + 1, self.now_ms))
-        self.meet(nodes)
         return nodes
 
     def meet(self, nodes: Sequence[SimNode]) -> None:
@@ -122,18 +104,6 @@ class World:
         """Drop the messages that `host` has queued for links that are still connecting."""
         for key in [key for key in self.unsent_messages if key[0] == host.name]:
             del self.unsent_messages[key]
-
-    def revive_nodes(self, nodes: Iterable[SimNode], chance: float = 1.0) -> None:
-        """Restart those of `nodes` that are down and resume those that are paused, each with the probability `chance`."""
-        for node in nodes:
-            if node.running and node.paused_events is None:
-                continue
-            if chance < 1 and self.random.random() >= chance:
-                continue
-            if node.running:
-                node.resume()
-            else:
-                node.start()
 
     # Time ---------------------------------------------------------------------------------------------------------
 
@@ -241,16 +211,6 @@ class World:
 
     # Queries ----------------------------------------------------------------------------------------------------------
 
-    def are_fully_meshed(self, nodes: Iterable[SimNode]) -> bool:
-        """Return whether each of `nodes` knows exactly these nodes, with no handshake pending."""
-        nodes = list(nodes)
-        ids = {node.id for node in nodes}
-        return all(
-            node.cluster.members.keys() == ids
-            and not any(member.flags & HANDSHAKE for member in node.cluster.members.values())
-            for node in nodes
-        )
-
     def get_slot_owners(self, node: SimNode) -> tuple[tuple[NodeId, bytes], ...]:
         """Return the (owner ID, slot bitmap) pairs in the slot map of `node`, sorted."""
         slotmap = node.cluster.slotmap
@@ -273,14 +233,3 @@ class World:
             for node in (self.list_running_nodes() if nodes is None else nodes)
         }
         return len(views) == 1 and next(iter(views))[2]
-
-    def get_perceived_state(self, node: SimNode, of: SimNode) -> str:
-        """Return the state in which `node` sees the node `of`: "ok", "pfail", "fail" or "unknown"."""
-        member = node.cluster.members.get(of.id)
-        if member is None:
-            return "unknown"
-        return "fail" if member.flags & FAIL else "pfail" if member.flags & PFAIL else "ok"
-
-    def is_seen_by_all_as(self, of: SimNode, as_what: str) -> bool:
-        """Return whether every other running node sees the node `of` in the state `as_what`, such as "fail"."""
-        return all(self.get_perceived_state(node, of) == as_what for node in self.list_running_nodes() if node is not of)

@@ -14,6 +14,7 @@ from hashslot.simulation.network import NetworkFaults
 from hashslot.simulation.world import BUS_PORT, PORT
 from tests.gossip.transcript import Transcript
 from tests.support.checked_world import CheckedWorld
+from tests.support.simulated.worlds import are_fully_meshed, is_seen_by_all_as, start_new_nodes
 
 TRANSCRIPT_DIR = Path(__file__).parent / "transcripts"
 
@@ -28,11 +29,11 @@ def _world(seed: int) -> CheckedWorld:
 def handshake() -> Transcript:
     """A meets B; neither knows any other node."""
     world = _world(1)
-    nodes = world.start_new_nodes(2)
+    nodes = start_new_nodes(world, 2)
     transcript = Transcript(world, "AB")
     transcript.narrate("A and B are alone; A receives CLUSTER MEET for B")
     nodes[0].apply_effects(nodes[0].cluster.operations.meet(nodes[1].ip, PORT, BUS_PORT, world.now_ms))
-    world.run_until(lambda: world.are_fully_meshed(nodes), 2000)
+    world.run_until(lambda: are_fully_meshed(nodes), 2000)
     transcript.narrate("both know each other")
     return transcript
 
@@ -40,7 +41,7 @@ def handshake() -> Transcript:
 def introduction() -> Transcript:
     """A knows B; C meets B; A and C discover each other through gossip."""
     world = _world(2)
-    a, b, c = nodes = world.start_new_nodes(3)
+    a, b, c = nodes = start_new_nodes(world, 3)
     transcript = Transcript(world, "ABC")
     transcript.muted = True
     world.meet([b, a])
@@ -48,7 +49,7 @@ def introduction() -> Transcript:
     transcript.muted = False
     transcript.narrate("A and B know each other; C receives CLUSTER MEET for B")
     c.apply_effects(c.cluster.operations.meet(b.ip, PORT, BUS_PORT, world.now_ms))
-    world.run_until(lambda: world.are_fully_meshed(nodes), 4000)
+    world.run_until(lambda: are_fully_meshed(nodes), 4000)
     transcript.narrate("all nodes know each other")
     return transcript
 
@@ -76,7 +77,7 @@ def nobody_there() -> Transcript:
 def collision() -> Transcript:
     """Two primaries with the same config epoch meet."""
     world = _world(4)
-    nodes = world.start_new_nodes(2)
+    nodes = start_new_nodes(world, 2)
     nodes[0].apply_effects(nodes[0].cluster.operations.add_slots(range(8192), world.now_ms))
     nodes[1].apply_effects(nodes[1].cluster.operations.add_slots(range(8192, SLOT_COUNT), world.now_ms))
     transcript = Transcript(world, "AB")
@@ -97,14 +98,14 @@ def failure() -> Transcript:
     transcript.muted = False
     transcript.narrate("A, B, C and D own a quarter of the slots each; the node timeout is 2000 ms; D dies")
     nodes[3].kill()
-    world.run_until(lambda: world.is_seen_by_all_as(nodes[3], "fail"), 6000)
+    world.run_until(lambda: is_seen_by_all_as(world, nodes[3], "fail"), 6000)
     transcript.narrate("all other nodes have marked D as failed")
     transcript.muted = True
     world.run(2000)
     transcript.muted = False
     transcript.narrate("two seconds later D restarts at the same address")
     nodes[3].start()
-    world.run_until(lambda: world.is_seen_by_all_as(nodes[3], "ok") and world.has_converged(), 8000)
+    world.run_until(lambda: is_seen_by_all_as(world, nodes[3], "ok") and world.has_converged(), 8000)
     transcript.narrate("the cluster has recovered")
     return transcript
 

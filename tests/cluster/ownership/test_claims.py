@@ -10,6 +10,7 @@ from hashslot.gossip.messages import SLOT_COUNT, NodeFlag, Update
 from tests.support.checked_world import CheckedWorld
 from tests.support.fakes.machines import ME, NOW, SLOTS, B, C, D, E, FakeCluster, effects_of_type, primary
 from tests.support.fakes.setslot import run_setslot, set_slot_importing, set_slot_migrating
+from tests.support.simulated.worlds import start_new_nodes
 
 MINE, THEIRS, OTHERS = SLOTS[ME][0], SLOTS[B][0], SLOTS[C][0]
 RECEIVED = Record(THEIRS, THEIRS, 2, ME)
@@ -391,7 +392,7 @@ def start_cluster_and_outsider(slots, *, has_numbers):
     """Return a world, the owners of slots 7 and 8000 in a cluster of three, and a lone node that owns `slots`."""
     world = CheckedWorld(1, checks_owners=False)
     first, second, _ = world.start_planned_cluster(3, 0)
-    outsider, former_peer = world.start_new_nodes(2)
+    outsider, former_peer = start_new_nodes(world, 2)
     outsider.apply_effects(outsider.cluster.operations.add_slots(slots, world.now_ms))
     world.meet([outsider, former_peer])
     world.run(3000)

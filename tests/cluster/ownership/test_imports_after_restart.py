@@ -3,6 +3,7 @@
 from hashslot.cluster.failover.restarts import max_wait_ms
 from hashslot.cluster.slotmap import SlotGrant, name_migration
 from tests.support.checked_world import CheckedWorld
+from tests.support.simulated.worlds import start_new_nodes
 
 NAME, RANGES, WRITES = name_migration("f" * 40, 1), ((7, 7),), [1, 2, 3]
 TIMEOUT_MS = 500
@@ -13,7 +14,7 @@ def start_import():
     """Return a world, the owner of slot 7, and a new primary and its replica that have imported `WRITES` from it."""
     world = CheckedWorld(1, timeout_ms=TIMEOUT_MS, checks_owners=False)
     source = world.start_planned_cluster(3, 0)[0]
-    target, replica = world.start_new_nodes(2)
+    target, replica = start_new_nodes(world, 2)
     world.meet([source, target, replica])
     world.run(2000)
     replica.apply_effects(replica.cluster.operations.replicate(target.id, False, world.now_ms))

@@ -6,6 +6,7 @@ import pytest
 
 from hashslot import simulate
 from hashslot.simulation.cluster import SimulatedCluster, get_world
+from tests.support.simulated.worlds import is_seen_by_all_as
 
 
 @pytest.mark.parametrize("mode", [{"sync": 1}, {"wait": 1}])
@@ -41,7 +42,7 @@ def test_lagging_replica_keeps_its_link_and_catches_up_when_healed(sync: int) ->
     offset = len(replica.writes)
     cluster.run("3s")
     assert len(replica.writes) == offset < len(primary.writes) - 100
-    assert get_world(cluster).is_seen_by_all_as(replica, "ok") and replica.replicate()
+    assert is_seen_by_all_as(get_world(cluster), replica, "ok") and replica.replicate()
     cluster.heal()
     cluster.run(200)
     assert len(replica.writes) >= len(primary.writes) - 1

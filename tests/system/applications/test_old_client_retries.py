@@ -25,7 +25,12 @@ with hashslot.Server() as server:
 """
 
 
-@pytest.mark.parametrize("version", ["3.5.3", "4.6.0", "5.0.1"])
+@pytest.mark.parametrize("version", ["4.6.0", "5.0.1"])
 def test_command_pipeline_and_transaction_are_repeated(version: str) -> None:
     result = run_with_release(f"redis=={version}", "-c", SCRIPT, version)
     assert result.returncode == 0 and result.stderr.count("A write took effect twice") == 3, result.stderr
+
+
+def test_redis_py_3_is_refused():
+    result = run_with_release("redis==3.5.3", "-c", SCRIPT, "3.5.3")
+    assert result.returncode != 0 and "needs redis-py 4 or later" in result.stderr, result.stderr

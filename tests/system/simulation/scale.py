@@ -25,6 +25,7 @@ from hashslot.gossip.messages import Message, Ping
 from hashslot.simulation.network import NetworkFaults
 from hashslot.simulation.nodes import TICK_MS, SimNode
 from tests.support.checked_world import CheckedWorld
+from tests.support.simulated.worlds import is_seen_by_all_as
 
 SECOND_MS = 1000
 SAMPLES = 10
@@ -155,13 +156,13 @@ def measure(
     on_progress(f"in health: {result}")
     nodes[0].kill()
     result.killed_ms = world.run_until(
-        lambda: world.is_seen_by_all_as(nodes[0], "fail"), 2 * timeout_ms, "a death known everywhere"
+        lambda: is_seen_by_all_as(world, nodes[0], "fail"), 2 * timeout_ms, "a death known everywhere"
     )
     on_progress(f"killed: {result.killed_ms} ms, CPU {time.process_time() - began_cpu:.0f} s")
     if silent and count >= 9:
         nodes[1].pause()
         result.silent_ms = world.run_until(
-            lambda: world.is_seen_by_all_as(nodes[1], "fail"), 2 * timeout_ms, "silence seen by all"
+            lambda: is_seen_by_all_as(world, nodes[1], "fail"), 2 * timeout_ms, "silence seen by all"
         )
     result.wall_s = time.monotonic() - began
     result.run_cpu_s = time.process_time() - began_cpu

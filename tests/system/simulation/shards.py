@@ -10,6 +10,7 @@ from hashslot.cluster.synchronous import sync_epochs, sync_state
 from hashslot.cluster.synchronous.sync_state import Membership, RoundPhase
 from hashslot.gossip.sync_status import ShardRecord, SyncStatus
 from hashslot.simulation.nodes import SimNode
+from tests.support.simulated.worlds import are_fully_meshed, start_new_nodes
 from tests.system.simulation.fault_nodes import SLOTS, FaultRunNode
 from tests.system.simulation.fault_reshards import hand_over
 from tests.system.simulation.sync_run import SyncFaultRun
@@ -108,9 +109,9 @@ class Shard:
 
 def add_primaries(shard: Shard, count: int) -> list[FaultRunNode]:
     """Add `count` primaries without slots, and wait until they can receive some."""
-    world, hosts = shard.world, shard.world.start_new_nodes(count)
+    world, hosts = shard.world, start_new_nodes(shard.world, count)
     world.meet([shard.primary, *hosts])
-    world.run_until(lambda: world.are_fully_meshed(world.hosts) and all(host.cluster.ok for host in hosts), LONG_MS)
+    world.run_until(lambda: are_fully_meshed(world.hosts) and all(host.cluster.ok for host in hosts), LONG_MS)
     world.run(TIMEOUT_MS)
     return hosts
 

@@ -7,6 +7,7 @@ from hashslot.cluster.failover.restarts import max_wait_ms
 from hashslot.cluster.outage_advice import Reason
 from hashslot.cluster.outages import find_outage
 from tests.support.checked_world import CheckedWorld
+from tests.support.simulated.worlds import revive_nodes
 
 T = 2000
 LIMIT_MS = max_wait_ms(T)
@@ -59,7 +60,7 @@ def test_longer_file_of_an_abandoned_history_does_not_replace_later_writes(load_
     shard.world.run_until(lambda: primary.cluster.myself.is_replica, T)
     primary.kill()
     primary.load_ms = load_ms
-    shard.world.revive_nodes([primary, replica])
+    revive_nodes(shard.world, [primary, replica])
     shard.assert_keeps([1, 2, 3, 7], primary, replica)
 
 
@@ -119,7 +120,7 @@ def restart_without(shard, absent):
     for node in shard.nodes:
         node.kill()
     del shard.primary.writes[1:]
-    shard.world.revive_nodes([node for node in shard.nodes if node not in absent])
+    revive_nodes(shard.world, [node for node in shard.nodes if node not in absent])
     shard.world.run(LIMIT_MS + 2 * T)
 
 
@@ -132,9 +133,9 @@ def test_primary_gives_up_on_no_replica_while_it_cannot_serve_anyway(missing_sha
     shard = Restarts()
     absent = [*shard.replicas, *shard.nodes[1 : 1 + missing_shards]]
     restart_without(shard, absent)
-    shard.world.revive_nodes(shard.nodes[1 : 1 + missing_shards])
+    revive_nodes(shard.world, shard.nodes[1 : 1 + missing_shards])
     shard.world.run(replica_delay_ms)
-    shard.world.revive_nodes(shard.replicas)
+    revive_nodes(shard.world, shard.replicas)
     shard.assert_keeps([1, 2, 3], shard.primary, *shard.replicas)
 
 
@@ -174,7 +175,7 @@ def test_primary_serves_at_once_if_a_loading_replica_has_overestimated_its_file(
     replica.kill()
     replica.writes.append(4)
     replica.load_ms = T
-    shard.world.revive_nodes([primary, replica])
+    revive_nodes(shard.world, [primary, replica])
     shard.world.run(T - 100)
     replica.writes.pop()
     shard.world.run_until(lambda: primary.cluster.served_slots[0], T // 2)
@@ -187,7 +188,7 @@ def test_replica_that_crashes_after_a_long_load_is_still_awaited():
     replica.kill()
     primary.writes.pop()
     replica.load_ms = 2 * LIMIT_MS
-    shard.world.revive_nodes([primary, replica])
+    revive_nodes(shard.world, [primary, replica])
     shard.world.run(LIMIT_MS + T)
     replica.kill()
     shard.world.run(2 * T)
@@ -204,11 +205,11 @@ def test_primary_serves_without_a_replica_that_keeps_crashing_while_it_loads(kep
     replica.kill()
     del primary.writes[kept_writes:]
     replica.load_ms = LIMIT_MS
-    shard.world.revive_nodes([primary])
+    revive_nodes(shard.world, [primary])
     for _ in range(3):
         assert not primary.cluster.served_slots[0]
         replica.kill()
-        shard.world.revive_nodes([replica])
+        revive_nodes(shard.world, [replica])
         shard.world.run(T)
     assert primary.cluster.served_slots[0]
     assert sum(f"without {replica.id}" in line for line in primary.logs) == 1
@@ -230,7 +231,7 @@ def test_node_names_only_a_member_that_is_too_old_for_a_rolling_upgrade():
     old, (new,) = shard.primary, shard.replicas
     old.cluster.build_copy_status = lambda receiver: None
     new.kill()
-    shard.world.revive_nodes([new])
+    revive_nodes(shard.world, [new])
     shard.world.run(T)
     (warning,) = [line for line in new.logs if "0.6 or earlier" in line]
     assert old.id in warning

@@ -20,6 +20,7 @@ from hashslot.simulation.network import NetworkFaults
 from hashslot.simulation.nodes import SimNode
 from tests.support.checked_world import CheckedWorld
 from tests.support.fakes.setslot import run_setslot
+from tests.support.simulated.worlds import get_perceived_state, is_seen_by_all_as, revive_nodes
 from tests.system.simulation.shards import Shard, own_slot, replicas_of
 
 T = 2000
@@ -139,7 +140,7 @@ def test_stale_or_no_failover_replica_is_not_promoted() -> None:
         replica = replicas_of(nodes, victim)[0]
         world.network.partition([replica.name], [victim.name])
         world.run(4 * T)
-        assert world.get_perceived_state(nodes[1], victim) == "ok", "only the replica cannot reach it"
+        assert get_perceived_state(nodes[1], victim) == "ok", "only the replica cannot reach it"
         victim.kill()
         world.run(4 * T)
         assert replica.cluster.myself.is_primary is wins, settings
@@ -185,7 +186,7 @@ def test_lagging_candidate_gets_no_vote_while_a_better_replica_is_alive() -> Non
     world, nodes, victim, behind, ahead, slot = start_with_lagging_replica(2600)
     ahead.reports_stale_data = True
     victim.kill()
-    world.run_until(lambda: world.is_seen_by_all_as(victim, "fail"), 2 * T)
+    world.run_until(lambda: is_seen_by_all_as(world, victim, "fail"), 2 * T)
     failed_ms = max(node.cluster.members[victim.id].fail_since_ms for node in world.list_running_nodes())
     owner, _ = wait_for_owner(world, slot, nodes, grace_period_ms(T) + QUICK_ATTEMPTS * 1000 + 3 * attempt_timeout_ms(T))
     assert owner is behind
@@ -245,10 +246,10 @@ def test_every_slot_has_one_owner_after_random_faults(seed: int) -> None:
             cut = 1 + random.randrange(7)
             world.network.partition(names[:cut], names[cut:])
         world.run(random.randrange(2 * T))
-        world.revive_nodes(nodes, chance=0.5)
+        revive_nodes(world, nodes, chance=0.5)
         if random.random() < 0.4:
             world.network.partitioned_pairs.clear()
-    world.revive_nodes(nodes)
+    revive_nodes(world, nodes)
     world.network.heal()
     world.run_until(lambda: world.has_converged(nodes), 10 * attempt_timeout_ms(T), "agreement after healing")
     assert sum(sum(node.cluster.served_slots) for node in nodes) == 16384, "every slot is served once"

@@ -9,6 +9,7 @@ from hashslot.gossip.members import PFAIL
 from hashslot.simulation.network import NetworkFaults
 from hashslot.simulation.nodes import SimNode
 from tests.support.checked_world import CheckedWorld
+from tests.support.simulated.worlds import are_fully_meshed, get_perceived_state, is_seen_by_all_as, start_new_nodes
 
 SLACK_MS = 1100
 """Allowance for ticks, gossip propagation and delays, on top of the bounds given in node timeouts."""
@@ -29,7 +30,7 @@ def test_a_killed_node_is_failed_everywhere_within_two_timeouts(count: int, seed
     world, nodes = start_cluster(seed, count, replicas=1 if count > 3 else 0)
     victim = nodes[seed % count]
     victim.kill()
-    took_ms = world.run_until(lambda: world.is_seen_by_all_as(victim, "fail"), 2 * world.timeout_ms + SLACK_MS)
+    took_ms = world.run_until(lambda: is_seen_by_all_as(world, victim, "fail"), 2 * world.timeout_ms + SLACK_MS)
     assert took_ms >= world.timeout_ms, "not before the node timeout"
 
 
@@ -39,23 +40,25 @@ def test_paused_node_is_marked_failed_and_cleared_when_it_resumes(seed: int) -> 
     victim = nodes[-1]
     assert victim.cluster.myself.is_replica
     victim.pause()
-    world.run_until(lambda: world.is_seen_by_all_as(victim, "fail"), 2 * world.timeout_ms + SLACK_MS)
+    world.run_until(lambda: is_seen_by_all_as(world, victim, "fail"), 2 * world.timeout_ms + SLACK_MS)
     victim.resume()
-    world.run_until(lambda: world.is_seen_by_all_as(victim, "ok"), 3000, "a replica is well at once")
+    world.run_until(lambda: is_seen_by_all_as(world, victim, "ok"), 3000, "a replica is well at once")
 
 
 def test_a_primary_with_slots_stays_failed_for_two_timeouts() -> None:
     world, nodes = start_cluster(30, count=5, replicas=0)
     victim, *others = nodes
     victim.kill()
-    world.run_until(lambda: world.is_seen_by_all_as(victim, "fail"), 2 * world.timeout_ms + SLACK_MS)
+    world.run_until(lambda: is_seen_by_all_as(world, victim, "fail"), 2 * world.timeout_ms + SLACK_MS)
     failed_ms = max(node.cluster.members[victim.id].fail_since_ms for node in others)
     assert not any(node.cluster.ok for node in others), "the failed node's slots have no working owner"
     victim.start()
     while world.now_ms < failed_ms + 2 * world.timeout_ms - 200:
         world.run(100)
-        assert any(world.get_perceived_state(node, victim) == "fail" for node in others)
-    world.run_until(lambda: world.is_seen_by_all_as(victim, "ok") and world.has_converged(), 2 * world.timeout_ms + SLACK_MS)
+        assert any(get_perceived_state(node, victim) == "fail" for node in others)
+    world.run_until(
+        lambda: is_seen_by_all_as(world, victim, "ok") and world.has_converged(), 2 * world.timeout_ms + SLACK_MS
+    )
 
 
 def test_minority_partition_stops_serving_and_recovers_after_healing() -> None:
@@ -68,11 +71,11 @@ def test_minority_partition_stops_serving_and_recovers_after_healing() -> None:
         assert not any(node.cluster.served_slots), "a partitioned node serves nothing"
     assert world.now_ms - cut_ms <= world.timeout_ms + 150, "a lease lasts one timeout, and the simulation polls every 50 ms"
     world.run_until(
-        lambda: all(world.get_perceived_state(observer, lost) == "fail" for observer in many for lost in few),
+        lambda: all(get_perceived_state(observer, lost) == "fail" for observer in many for lost in few),
         2 * world.timeout_ms,
     )
     world.run(300)
-    assert all(world.get_perceived_state(observer, lost) == "pfail" for observer in few for lost in many), (
+    assert all(get_perceived_state(observer, lost) == "pfail" for observer in few for lost in many), (
         "two of five nodes cannot mark a node as failed"
     )
     world.network.heal()
@@ -84,26 +87,26 @@ def test_minority_partition_stops_serving_and_recovers_after_healing() -> None:
 def test_broken_link_causes_no_fail_while_a_majority_reaches_both_nodes() -> None:
     world, nodes = start_cluster(50, count=5, replicas=0)
     world.network.partitioned_pairs.add(frozenset((nodes[0].name, nodes[1].name)))
-    world.run_until(lambda: world.get_perceived_state(nodes[0], nodes[1]) == "pfail", 2 * world.timeout_ms)
+    world.run_until(lambda: get_perceived_state(nodes[0], nodes[1]) == "pfail", 2 * world.timeout_ms)
     world.run(4 * world.timeout_ms)
     for node in nodes:
         for other in nodes:
-            assert world.get_perceived_state(node, other) != "fail"
+            assert get_perceived_state(node, other) != "fail"
     assert all(node.cluster.ok for node in nodes)
     world.network.heal()
-    world.run_until(lambda: all(world.is_seen_by_all_as(node, "ok") for node in nodes), 3 * world.timeout_ms)
+    world.run_until(lambda: all(is_seen_by_all_as(world, node, "ok") for node in nodes), 3 * world.timeout_ms)
 
 
 def test_reports_of_primaries_without_slots_do_not_count() -> None:
     world, voters = start_cluster(55, count=3, replicas=0)
-    empty = world.start_new_nodes(2)
+    empty = start_new_nodes(world, 2)
     world.meet([voters[0], *empty])
-    world.run_until(lambda: world.are_fully_meshed(world.nodes), 5 * world.timeout_ms)
+    world.run_until(lambda: are_fully_meshed(world.nodes), 5 * world.timeout_ms)
     accused, accuser, observer = voters
     for node in (accuser, *empty):
         world.network.partitioned_pairs.add(frozenset((node.name, accused.name)))
     world.run(4 * world.timeout_ms)
-    assert [world.get_perceived_state(node, accused) for node in (accuser, *empty)] == ["pfail"] * 3
+    assert [get_perceived_state(node, accused) for node in (accuser, *empty)] == ["pfail"] * 3
     assert observer.cluster.count_failure_reports(accused.id, world.now_ms) == 1
 
 
@@ -128,7 +131,7 @@ def test_slow_network_marks_no_node_as_failed() -> None:
     world.set_network_faults(NetworkFaults(loss=0.02, duplication=0.1, reorder=0.5, delay_ms=(20, 300)))
     for _ in range(100):
         world.run(200)
-        assert all(world.get_perceived_state(node, other) != "fail" for node in nodes for other in nodes)
+        assert all(get_perceived_state(node, other) != "fail" for node in nodes for other in nodes)
 
 
 def test_ping_rate_stays_within_its_bounds() -> None:
@@ -152,7 +155,7 @@ def test_ping_rate_stays_within_its_bounds() -> None:
 def test_single_primary_is_a_quorum_for_failing_its_replicas() -> None:
     world, nodes = start_cluster(80, count=3, replicas=2)
     nodes[2].kill()
-    world.run_until(lambda: world.is_seen_by_all_as(nodes[2], "fail"), 2 * world.timeout_ms + SLACK_MS)
+    world.run_until(lambda: is_seen_by_all_as(world, nodes[2], "fail"), 2 * world.timeout_ms + SLACK_MS)
     assert nodes[0].cluster.ok
 
 
@@ -161,7 +164,7 @@ def test_pfail_nodes_are_gossiped_in_addition_to_the_random_sample() -> None:
     for node in nodes[:8]:
         node.kill()
     world.run_until(
-        lambda: all(world.is_seen_by_all_as(node, "fail") for node in nodes[:8]), 2 * world.timeout_ms + SLACK_MS
+        lambda: all(is_seen_by_all_as(world, node, "fail") for node in nodes[:8]), 2 * world.timeout_ms + SLACK_MS
     )
     assert not any(member.flags & PFAIL for node in nodes[8:] for member in node.cluster.members.values())
 

@@ -9,6 +9,7 @@ from hashslot.gossip.messages import MessageType
 from hashslot.simulation.world import BUS_PORT, PORT
 from tests.support.disabling import returning
 from tests.support.fakes.setslot import begin_setslot, run_setslot
+from tests.support.simulated.worlds import start_new_nodes
 from tests.system.simulation.fault_nodes import SLOTS
 from tests.system.simulation.shards import TIMEOUT_MS, Shard, own_slot
 
@@ -166,7 +167,7 @@ def test_node_that_joins_later_can_take_a_slot_whose_last_owner_was_forgotten():
     for host in world.list_running_nodes():
         for each in gone:
             host.apply_effects(host.cluster.operations.forget(each.id, host.now_ms))
-    (newcomer,) = world.start_new_nodes(1)
+    (newcomer,) = start_new_nodes(world, 1)
     world.overridden.update(SLOTS)
     free = [slot for slot in range(16_384) if shard.primary.cluster.slot_owner(slot) is None]
     newcomer.apply_effects(newcomer.cluster.operations.add_slots(free, newcomer.now_ms))
@@ -530,7 +531,7 @@ def test_skipped_replica_does_not_serve_a_slot_whose_target_it_has_never_reached
     """Safety rule: see `test_handover_is_not_announced_while_a_replica_without_it_could_be_elected`."""
     shard = Shard(shards=5, sync_eligible=False, require_full_coverage=False)
     world, source, replica = shard.world, shard.primary, shard.replica
-    (target,) = world.start_new_nodes(1)
+    (target,) = start_new_nodes(world, 1)
     world.network.partition([replica.name], [target.name])
     if not knows_target:
         shard.isolate(replica)

@@ -10,6 +10,7 @@ from hashslot.gossip import gossip_section
 from hashslot.gossip.heartbeats import is_watched
 from hashslot.gossip.messages import MessageType
 from tests.support.checked_world import CheckedWorld
+from tests.support.simulated.worlds import are_fully_meshed, is_seen_by_all_as, start_new_nodes
 
 TIMEOUT_MS = 15_000
 
@@ -122,7 +123,7 @@ def test_late_answer_restores_the_full_rate_before_an_election():
 def test_silent_replica_is_failed_within_one_and_a_half_timeouts():
     world, _, replica = start(2)
     replica.pause()
-    assert world.run_until(lambda: world.is_seen_by_all_as(replica, "fail"), TIMEOUT_MS * 3 // 2 + 500) >= TIMEOUT_MS
+    assert world.run_until(lambda: is_seen_by_all_as(world, replica, "fail"), TIMEOUT_MS * 3 // 2 + 500) >= TIMEOUT_MS
 
 
 def test_news_spreads_through_a_steady_cluster_at_the_full_rate():
@@ -135,8 +136,8 @@ def test_news_spreads_through_a_steady_cluster_at_the_full_rate():
     primary.apply_effects(effects)
     world.run_until(lambda: all(node.cluster.current_epoch == epoch for node in world.nodes), TIMEOUT_MS // 4)
     world.run_until(lambda: len(list_steady(world)) == 6, TIMEOUT_MS)
-    world.meet([primary, *world.start_new_nodes(1)])
-    world.run_until(lambda: world.are_fully_meshed(world.nodes), TIMEOUT_MS // 2)
+    world.meet([primary, *start_new_nodes(world, 1)])
+    world.run_until(lambda: are_fully_meshed(world.nodes), TIMEOUT_MS // 2)
 
 
 def test_node_that_knows_only_one_steady_member_learns_of_the_others(monkeypatch):
@@ -146,7 +147,7 @@ def test_node_that_knows_only_one_steady_member_learns_of_the_others(monkeypatch
     Its pings have no gossip, but are no heartbeats.
     """
     world, process = CheckedWorld(1, timeout_ms=3000), gossip_section.process_gossip
-    nodes = world.start_new_nodes(3)
+    nodes = start_new_nodes(world, 3)
     nodes[0].apply_effects(nodes[0].cluster.operations.add_slots(range(16384), world.now_ms))
     with monkeypatch.context() as patch:
         patch.setattr(
@@ -157,19 +158,19 @@ def test_node_that_knows_only_one_steady_member_learns_of_the_others(monkeypatch
         world.meet(nodes)
         world.run(5000)
     assert nodes[0].cluster.gossip.is_steady and len(nodes[2].cluster.members) == 2
-    world.run_until(lambda: world.are_fully_meshed(nodes), 3000)
+    world.run_until(lambda: are_fully_meshed(nodes), 3000)
 
 
 def test_node_that_has_forgotten_all_but_one_member_learns_of_the_others_after_the_ban():
     """The remaining member does not follow the FORGET, which names its primary."""
     world = CheckedWorld(1, timeout_ms=3000)
-    nodes = primary, replica, other = world.start_new_nodes(3)
+    nodes = primary, replica, other = start_new_nodes(world, 3)
     primary.apply_effects(primary.cluster.operations.add_slots(range(16384), world.now_ms))
     world.meet(nodes)
-    world.run_until(lambda: world.are_fully_meshed(nodes), 3000)
+    world.run_until(lambda: are_fully_meshed(nodes), 3000)
     replica.apply_effects(replica.cluster.operations.replicate(primary.id, False, world.now_ms))
     world.run(8000)
     other.apply_effects(other.cluster.operations.forget(primary.id, world.now_ms))
     world.run(59_000)
     assert replica.cluster.gossip.is_steady and len(other.cluster.members) == 2
-    world.run_until(lambda: world.are_fully_meshed(nodes), 10_000)
+    world.run_until(lambda: are_fully_meshed(nodes), 10_000)

@@ -17,6 +17,7 @@ from hashslot.cluster.topology import PlannedNode, build_saved_state, plan_topol
 from hashslot.gossip.ids import Address, NodeId, ShardId
 from hashslot.simulation.world import BUS_PORT, PORT, World
 from tests.support.fakes.setslot import run_setslot
+from tests.support.simulated.worlds import revive_nodes, start_new_nodes
 
 TIMEOUT_MS = 2000
 LONG_MS = 8 * TIMEOUT_MS
@@ -110,7 +111,7 @@ def test_empty_primary_waits_for_a_late_replica_that_its_plan_does_not_name(is_s
     """
     containers = Containers(is_synchronous).found()
     world, primary, departed = containers.world, containers.primary, containers.replica
-    (added,) = world.start_new_nodes(1)
+    (added,) = start_new_nodes(world, 1)
     added.durable = True
     world.meet([primary, added])
     world.run(TIMEOUT_MS)
@@ -135,7 +136,7 @@ def test_empty_node_asks_a_later_member_if_all_planned_ones_have_left(is_synchro
     """
     containers = Containers(is_synchronous, shards=1).found()
     world, primary, departed = containers.world, containers.primary, containers.replica
-    (added,) = world.start_new_nodes(1)
+    (added,) = start_new_nodes(world, 1)
     world.meet([primary, added])
     world.run(TIMEOUT_MS)
     added.apply_effects(added.cluster.operations.replicate(primary.id, False, added.now_ms))
@@ -156,7 +157,7 @@ def test_cluster_that_is_founded_again_does_not_overwrite_a_replica_outside_its_
     """
     containers = Containers(is_synchronous, shards=1).found()
     world, primary = containers.world, containers.primary
-    (added,) = world.start_new_nodes(1)
+    (added,) = start_new_nodes(world, 1)
     world.meet([primary, added])
     world.run(TIMEOUT_MS)
     added.apply_effects(added.cluster.operations.replicate(primary.id, False, added.now_ms))
@@ -177,7 +178,7 @@ def test_cluster_that_is_founded_again_does_not_overwrite_a_replica_outside_its_
 def add_shard(containers):
     """Add a primary and its replica, move slot 0 to them, and write to it. Return both."""
     world, source = containers.world, containers.primary
-    primary, replica = world.start_new_nodes(2)
+    primary, replica = start_new_nodes(world, 2)
     primary.durable = replica.durable = True
     world.meet([source, primary, replica])
     world.run(TIMEOUT_MS)
@@ -229,7 +230,7 @@ def test_added_replica_takes_over_if_all_planned_members_lose_their_files(is_syn
     """Safety rule: see `test_added_shard_keeps_its_slots_if_all_planned_members_lose_their_files`."""
     containers = Containers(is_synchronous, shards=1).found()
     world, primary = containers.world, containers.primary
-    (added,) = world.start_new_nodes(1)
+    (added,) = start_new_nodes(world, 1)
     world.meet([primary, added])
     world.run(TIMEOUT_MS)
     added.apply_effects(added.cluster.operations.replicate(primary.id, False, added.now_ms))
@@ -262,7 +263,7 @@ def test_cluster_is_founded_although_a_stranger_calls(answers):
     """Liveness rule: see `test_empty_node_asks_a_later_member_if_all_planned_ones_have_left`."""
     containers = Containers(shards=1)
     world = containers.world
-    (stranger,) = world.start_new_nodes(1)
+    (stranger,) = start_new_nodes(world, 1)
     stranger.apply_effects(stranger.cluster.operations.add_slots([0], stranger.now_ms))
     if not answers:
         stranger.kill()
@@ -276,7 +277,7 @@ def test_cluster_is_founded_although_a_stranger_calls(answers):
 def test_cluster_is_founded_although_a_survivor_of_an_earlier_one_calls():
     """Liveness rule: see `test_empty_node_asks_a_later_member_if_all_planned_ones_have_left`."""
     containers = Containers().found()
-    (survivor,) = containers.world.start_new_nodes(1)
+    (survivor,) = start_new_nodes(containers.world, 1)
     containers.world.meet([containers.primary, survivor])
     containers.world.run(TIMEOUT_MS)
     *early, late = containers.nodes
@@ -448,7 +449,7 @@ def test_loading_replica_waits_for_its_restarted_primary_if_that_fails_again(loa
     containers.world.run(load_ms + 2 * TIMEOUT_MS)
     assert describe_outage(outdated) == describe_outage(sibling) == (Reason.LACKS_DATA, [primary.id])
     primary.resume()
-    containers.world.revive_nodes([primary])
+    revive_nodes(containers.world, [primary])
     containers.world.run(TIMEOUT_MS)
     containers.assert_recovers(primary, outdated, sibling)
 
@@ -556,7 +557,7 @@ def test_replica_that_was_absent_while_loading_does_not_act_on_an_expired_reques
     replica.resume()
     world.network.heal()
     world.run(2 * TIMEOUT_MS)
-    world.revive_nodes([primary])
+    revive_nodes(world, [primary])
     world.run(2 * TIMEOUT_MS)
     assert primary.writes == replica.writes == [1, 4, 5, 6]
 
@@ -681,7 +682,7 @@ def test_time_without_a_majority_does_not_count_against_a_redis_replica(voters_s
     for node in others:
         node.kill()
     world.run(2 * limit_ms)
-    world.revive_nodes(others)
+    revive_nodes(world, others)
     winner = replica if can_win else primary
     world.run_until(lambda: winner.cluster.served_slots[0] == 1, limit_ms + 2 * TIMEOUT_MS)
     assert winner.writes == (WRITES if can_win else WRITES[:1])
@@ -835,7 +836,7 @@ def test_replica_beyond_the_limit_of_data_age_waits_for_a_sibling_that_had_no_ch
     if delay == "loading":
         sibling.kill()
         sibling.load_ms = LONG_MS
-        world.revive_nodes([primary, sibling])
+        revive_nodes(world, [primary, sibling])
         world.run(LONG_MS)
     else:
         voter.kill()
@@ -861,7 +862,7 @@ def test_outdated_replica_takes_over_if_its_primary_cannot_reach_a_loading_sibli
     sibling.kill()
     sibling.load_ms = 4 * limit_ms
     world.network.heal()
-    world.revive_nodes([primary, sibling])
+    revive_nodes(world, [primary, sibling])
     world.run(partition_after_ms)
     separate(containers, sibling, [primary])
     world.run(limit_ms + 2 * timeout_ms)

@@ -17,13 +17,20 @@ from hashslot.gossip.messages import SLOT_COUNT, MessageType
 from hashslot.simulation.network import NetworkFaults
 from hashslot.simulation.world import BUS_PORT, PORT
 from tests.support.checked_world import CheckedWorld
+from tests.support.simulated.worlds import (
+    are_fully_meshed,
+    create_cluster_by_meet,
+    get_perceived_state,
+    is_seen_by_all_as,
+    start_new_nodes,
+)
 
 
 @pytest.mark.parametrize(("count", "seed"), [(3, 1), (3, 2), (6, 3), (20, 4), (50, 5)])
 def test_one_meet_per_node_forms_a_full_mesh(count: int, seed: int) -> None:
     world = CheckedWorld(seed, on_the_wire=count <= 6)
-    nodes = world.create_cluster_by_meet(count)
-    world.run_until(lambda: world.are_fully_meshed(nodes), 8000, "everyone knows everyone")
+    nodes = create_cluster_by_meet(world, count)
+    world.run_until(lambda: are_fully_meshed(nodes), 8000, "everyone knows everyone")
     world.run_until(world.has_converged, 3000, "agreement")
     for node in nodes:
         assert sum(member.slot_count for member in node.cluster.members.values()) == SLOT_COUNT
@@ -32,16 +39,16 @@ def test_one_meet_per_node_forms_a_full_mesh(count: int, seed: int) -> None:
 
 def test_chained_and_simultaneous_meets_form_a_full_mesh() -> None:
     world = CheckedWorld(11)
-    nodes = world.start_new_nodes(5)
+    nodes = start_new_nodes(world, 5)
     for first, second in pairwise(nodes):
         first.apply_effects(first.cluster.operations.meet(second.ip, PORT, BUS_PORT, world.now_ms))
         second.apply_effects(second.cluster.operations.meet(first.ip, PORT, BUS_PORT, world.now_ms))
-    world.run_until(lambda: world.are_fully_meshed(nodes), 10_000)
+    world.run_until(lambda: are_fully_meshed(nodes), 10_000)
 
 
 def test_message_is_delivered_as_soon_as_two_nodes_know_each_other() -> None:
     world = CheckedWorld(13)
-    first, second = nodes = world.start_new_nodes(2)
+    first, second = nodes = start_new_nodes(world, 2)
     first.apply_effects(first.cluster.operations.meet(second.ip, PORT, BUS_PORT, world.now_ms))
     while not all(other.id in node.cluster.members for node in nodes for other in nodes):
         world.run(1)
@@ -53,7 +60,7 @@ def test_message_is_delivered_as_soon_as_two_nodes_know_each_other() -> None:
 
 def test_unanswered_meet_times_out() -> None:
     world = CheckedWorld(12)
-    (node,) = world.start_new_nodes(1)
+    (node,) = start_new_nodes(world, 1)
     node.apply_effects(node.cluster.operations.meet("10.9.9.9", PORT, BUS_PORT, world.now_ms))
     assert len(node.cluster.members) == 2
     node.apply_effects(node.cluster.operations.meet("10.9.9.9", PORT, BUS_PORT, world.now_ms))
@@ -73,14 +80,14 @@ def test_node_that_answers_meet_late_still_joins(whose: str, monkeypatch: pytest
     if whose == "receiver of MEET":
         monkeypatch.setattr(handshake, "on_ping_from_unknown", lambda *_: None)
     world = CheckedWorld(5)
-    initiator, busy = world.start_new_nodes(2)
+    initiator, busy = start_new_nodes(world, 2)
     world.run(500)
     busy.pause()
     initiator.apply_effects(initiator.cluster.operations.meet(busy.ip, PORT, BUS_PORT, world.now_ms))
     world.run(2 * world.timeout_ms)
     assert len(initiator.cluster.members) == 1, "the handshake was abandoned"
     busy.resume()
-    world.run_until(lambda: world.are_fully_meshed([initiator, busy]), 3 * world.timeout_ms)
+    world.run_until(lambda: are_fully_meshed([initiator, busy]), 3 * world.timeout_ms)
 
 
 def meet(node, other) -> None:
@@ -120,7 +127,7 @@ def start_cluster_and_newcomer(seed: int = 1, count: int = 3):
     world = CheckedWorld(seed, timeout_ms=15_000)
     nodes = world.start_planned_cluster(count, 0)
     world.run(1000)
-    return world, nodes, *world.start_new_nodes(1)
+    return world, nodes, *start_new_nodes(world, 1)
 
 
 def test_meet_that_is_lost_with_its_link_is_repeated_on_the_next_link() -> None:
@@ -133,7 +140,7 @@ def test_meet_that_is_lost_with_its_link_is_repeated_on_the_next_link() -> None:
         meet(newcomer, nodes[0])
         world.run_until(lambda: len(dropped) == 1, 100)
     world.run_until(lambda: newcomer.id in nodes[0].cluster.members, 300)
-    world.run_until(lambda: world.are_fully_meshed([*nodes, newcomer]), 5000)
+    world.run_until(lambda: are_fully_meshed([*nodes, newcomer]), 5000)
 
 
 def test_node_joins_although_the_handshake_back_to_it_has_timed_out() -> None:
@@ -146,7 +153,7 @@ def test_node_joins_although_the_handshake_back_to_it_has_timed_out() -> None:
         meet(newcomer, node)
         world.run(100)
     assert dropped and node.id in newcomer.cluster.members and newcomer.id not in node.cluster.members
-    world.run_until(lambda: world.are_fully_meshed([node, newcomer]), 25_000)
+    world.run_until(lambda: are_fully_meshed([node, newcomer]), 25_000)
 
 
 def test_meet_is_repeated_if_its_sender_was_too_busy_for_the_handshake_back(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -161,7 +168,7 @@ def test_meet_is_repeated_if_its_sender_was_too_busy_for_the_handshake_back(monk
     newcomer.pause()
     world.run(20_000)
     newcomer.resume()
-    world.run_until(lambda: world.are_fully_meshed([*nodes, newcomer]), 20_000)
+    world.run_until(lambda: are_fully_meshed([*nodes, newcomer]), 20_000)
 
 
 @pytest.mark.parametrize("age_ms", [0, 10_000])
@@ -174,7 +181,7 @@ def test_removal_of_a_node_that_has_just_joined_lasts(removal: str, initiator: s
     world, nodes, newcomer = start_cluster_and_newcomer()
     for node in nodes:
         meet(newcomer, node) if initiator == "newcomer" else meet(node, newcomer)
-    world.run_until(lambda: world.are_fully_meshed([*nodes, newcomer]), 5000)
+    world.run_until(lambda: are_fully_meshed([*nodes, newcomer]), 5000)
     world.run_until(lambda: all(newcomer.cluster.members[node.id].has_answered for node in nodes), 200)
     world.run(age_ms)
     if removal == "RESET":
@@ -219,7 +226,7 @@ def test_forget_does_not_cancel_the_meet_of_a_new_node_at_the_same_address() -> 
     new.start()
     meet(node, new)
     forget(node, old)
-    world.run_until(lambda: world.are_fully_meshed([node, new]), 1000)
+    world.run_until(lambda: are_fully_meshed([node, new]), 1000)
 
 
 @pytest.mark.parametrize("removal", ["FORGET", "RESET"])
@@ -243,20 +250,20 @@ def test_meet_of_a_forgotten_node_takes_effect_when_no_other_node_bans_it(initia
     """Liveness rule: see `test_meet_that_is_lost_with_its_link_is_repeated_on_the_next_link`."""
     world, nodes, newcomer = start_cluster_and_newcomer(count=count)
     meet(newcomer, nodes[0])
-    world.run_until(lambda: world.are_fully_meshed([*nodes, newcomer]), 10_000)
+    world.run_until(lambda: are_fully_meshed([*nodes, newcomer]), 10_000)
     for node in nodes:
         forget(node, newcomer)
         world.run(400)
     newcomer.apply_effects(newcomer.cluster.operations.reset(False, False, world.now_ms))
     meet(newcomer, nodes[0]) if initiator == "newcomer" else meet(nodes[0], newcomer)
     world.run(limit_ms)
-    assert world.are_fully_meshed([*nodes, newcomer])
+    assert are_fully_meshed([*nodes, newcomer])
 
 
 def test_ban_that_is_passed_on_ends_no_later_than_the_original() -> None:
     world, nodes, newcomer = start_cluster_and_newcomer()
     meet(newcomer, nodes[0])
-    world.run_until(lambda: world.are_fully_meshed([*nodes, newcomer]), 10_000)
+    world.run_until(lambda: are_fully_meshed([*nodes, newcomer]), 10_000)
     forget(nodes[0], newcomer)
     world.run(10_000)
     original_ms, *passed_on_ms = (node.cluster.gossip.members.blacklist[newcomer.id] for node in nodes)
@@ -267,7 +274,7 @@ def test_ban_that_is_passed_on_ends_no_later_than_the_original() -> None:
 def test_second_forget_cancels_the_meet_of_a_forgotten_node(delay_ms: int) -> None:
     world, nodes, newcomer = start_cluster_and_newcomer()
     meet(newcomer, nodes[0])
-    world.run_until(lambda: world.are_fully_meshed([*nodes, newcomer]), 10_000)
+    world.run_until(lambda: are_fully_meshed([*nodes, newcomer]), 10_000)
     for node in nodes:
         forget(node, newcomer)
     meet(nodes[0], newcomer)
@@ -278,7 +285,7 @@ def test_second_forget_cancels_the_meet_of_a_forgotten_node(delay_ms: int) -> No
 
 def test_a_node_that_meets_itself_stays_alone() -> None:
     world = CheckedWorld(13)
-    (node,) = world.start_new_nodes(1)
+    (node,) = start_new_nodes(world, 1)
     node.apply_effects(node.cluster.operations.meet(node.ip, PORT, BUS_PORT, world.now_ms))
     world.run(5000)
     assert list(node.cluster.members) == [node.id]
@@ -287,18 +294,18 @@ def test_a_node_that_meets_itself_stays_alone() -> None:
 
 def test_one_meet_merges_two_clusters() -> None:
     world = CheckedWorld(14, checks_owners=False)
-    left, right = world.create_cluster_by_meet(3), world.start_new_nodes(3)
+    left, right = create_cluster_by_meet(world, 3), start_new_nodes(world, 3)
     world.meet(right)
     world.run(3000)
     left[2].apply_effects(left[2].cluster.operations.meet(right[1].ip, PORT, BUS_PORT, world.now_ms))
-    world.run_until(lambda: world.are_fully_meshed(left + right), 10_000)
+    world.run_until(lambda: are_fully_meshed(left + right), 10_000)
 
 
 def test_ping_from_a_non_member_is_answered_but_changes_nothing() -> None:
     """A forgotten node keeps pinging, which does not make it a member again."""
     world = CheckedWorld(15)
-    nodes = world.create_cluster_by_meet(3)
-    world.run_until(lambda: world.are_fully_meshed(nodes) and world.has_converged(), 8000)
+    nodes = create_cluster_by_meet(world, 3)
+    world.run_until(lambda: are_fully_meshed(nodes) and world.has_converged(), 8000)
     outcast = nodes[2]
     for node in nodes[:2]:
         node.apply_effects(node.cluster.operations.forget(outcast.id, world.now_ms))
@@ -323,7 +330,7 @@ def test_hostnames_shard_ids_and_capabilities_propagate() -> None:
     world.meet(nodes)
 
     def has_propagated() -> bool:
-        return world.are_fully_meshed(nodes) and all(
+        return are_fully_meshed(nodes) and all(
             (seen.hostname, seen.human_nodename, seen.shard_id, seen.client_address)
             == (
                 f"h{index}.example",
@@ -365,23 +372,23 @@ def test_peers_keep_the_client_address_of_nodes_that_restart() -> None:
 
 def test_forget_propagates_and_persists() -> None:
     world = CheckedWorld(17)
-    nodes = world.create_cluster_by_meet(4)
-    world.run_until(lambda: world.are_fully_meshed(nodes) and world.has_converged(), 8000)
+    nodes = create_cluster_by_meet(world, 4)
+    world.run_until(lambda: are_fully_meshed(nodes) and world.has_converged(), 8000)
     gone, *rest = reversed(nodes)
     gone.kill()
     rest[0].apply_effects(rest[0].cluster.operations.forget(gone.id, world.now_ms))
     world.run_until(
-        lambda: all(world.get_perceived_state(node, gone) == "unknown" for node in rest), 5000, "all have forgotten it"
+        lambda: all(get_perceived_state(node, gone) == "unknown" for node in rest), 5000, "all have forgotten it"
     )
     world.run(10_000)
-    assert all(world.get_perceived_state(node, gone) == "unknown" for node in rest)
+    assert all(get_perceived_state(node, gone) == "unknown" for node in rest)
     again = rest[1].cluster.operations.forget(gone.id, world.now_ms)
     assert again == [], "FORGET of a node already forgotten by gossip succeeds, as in Redis 7.2"
     with pytest.raises(ClusterError, match="^ERR Unknown node " + "0" * 40):
         rest[1].cluster.operations.forget("0" * 40, world.now_ms)
     gone.start()
     world.run(30_000)
-    assert all(world.get_perceived_state(node, gone) == "unknown" for node in rest), "the blacklist holds for a minute"
+    assert all(get_perceived_state(node, gone) == "unknown" for node in rest), "the blacklist holds for a minute"
 
 
 def test_node_that_restarts_at_a_new_address_is_found() -> None:
@@ -401,7 +408,7 @@ def test_node_that_restarts_at_a_new_address_is_found() -> None:
         lambda: all(node.cluster.members[primary.id].address.ip == "10.0.7.7" for node in nodes), 10_000, "the new address"
     )
     assert replica.following == (primary.id, "10.0.7.7"), "replication uses the new address"
-    world.run_until(lambda: world.is_seen_by_all_as(primary, "ok") and world.has_converged(), 10_000)
+    world.run_until(lambda: is_seen_by_all_as(world, primary, "ok") and world.has_converged(), 10_000)
 
 
 def test_cluster_survives_a_rolling_change_of_all_addresses() -> None:
@@ -422,8 +429,8 @@ def test_cluster_survives_a_rolling_change_of_all_addresses() -> None:
 
 def test_new_node_at_a_members_address_is_not_mistaken_for_it() -> None:
     world = CheckedWorld(20)
-    nodes = world.create_cluster_by_meet(4)
-    world.run_until(lambda: world.are_fully_meshed(nodes) and world.has_converged(), 8000)
+    nodes = create_cluster_by_meet(world, 4)
+    world.run_until(lambda: are_fully_meshed(nodes) and world.has_converged(), 8000)
     gone = nodes[3]
     gone.kill()
     usurper = world.add_node()
@@ -435,7 +442,7 @@ def test_new_node_at_a_members_address_is_not_mistaken_for_it() -> None:
     gone.start()
     world.run_until(
         lambda: (
-            world.is_seen_by_all_as(gone, "ok")
+            is_seen_by_all_as(world, gone, "ok")
             or all(node.cluster.members[gone.id].address.ip == "10.0.9.9" for node in nodes[:3])
         ),
         10_000,
@@ -446,7 +453,7 @@ def test_new_node_at_a_members_address_is_not_mistaken_for_it() -> None:
 def test_mesh_forms_despite_loss_duplication_and_reordering(seed: int) -> None:
     world = CheckedWorld(300 + seed, timeout_ms=5000)
     world.set_network_faults(NetworkFaults(loss=0.1, duplication=0.1, reorder=0.3, delay_ms=(0, 80)))
-    nodes = world.create_cluster_by_meet(8)
+    nodes = create_cluster_by_meet(world, 8)
     world.run(20_000)
     world.network.heal()
     world.run_until(lambda: {len(node.cluster.members) for node in nodes} == {8} or _meets_again(world), 40_000)

@@ -18,12 +18,13 @@ from hashslot.simulation.nodes import SimNode
 from hashslot.simulation.world import BUS_PORT, PORT
 from tests.support.checked_world import CheckedWorld
 from tests.support.fakes.setslot import run_setslot, set_slot_importing, set_slot_migrating, set_slot_node
+from tests.support.simulated.worlds import are_fully_meshed, create_cluster_by_meet, revive_nodes, start_new_nodes
 from tests.system.simulation.shards import replicas_of
 
 
 def meet_and_wait(world: CheckedWorld, nodes: list[SimNode]) -> None:
     world.meet(nodes)
-    world.run_until(lambda: world.are_fully_meshed(nodes), 10_000, "everyone knows everyone")
+    world.run_until(lambda: are_fully_meshed(nodes), 10_000, "everyone knows everyone")
 
 
 def owner_names(world: CheckedWorld, node: SimNode, slot: int) -> str:
@@ -33,7 +34,7 @@ def owner_names(world: CheckedWorld, node: SimNode, slot: int) -> str:
 
 def test_added_slots_become_known_everywhere_and_the_cluster_is_ok() -> None:
     world = CheckedWorld(1)
-    nodes = world.start_new_nodes(4)
+    nodes = start_new_nodes(world, 4)
     meet_and_wait(world, nodes)
     assert not any(node.cluster.ok for node in nodes)
     nodes[1].apply_effects(nodes[1].cluster.operations.add_slots(range(SLOT_COUNT), world.now_ms))
@@ -62,7 +63,7 @@ def test_assigned_slots_are_served_if_full_coverage_is_not_required() -> None:
 @pytest.mark.parametrize("seed", range(5))
 def test_epoch_collisions_are_resolved_and_the_highest_id_keeps_its_epoch(seed: int) -> None:
     world = CheckedWorld(100 + seed)
-    nodes = world.start_new_nodes(5)
+    nodes = start_new_nodes(world, 5)
     for index, node in enumerate(nodes):
         slots = range(index * 3000, index * 3000 + 3000) if index < 4 else range(12000, SLOT_COUNT)
         node.apply_effects(node.cluster.operations.add_slots(slots, world.now_ms))
@@ -76,8 +77,8 @@ def test_epoch_collisions_are_resolved_and_the_highest_id_keeps_its_epoch(seed: 
 
 def test_higher_epoch_wins_and_the_loser_drops_the_keys_of_lost_slots() -> None:
     world = CheckedWorld(3, checks_owners=False)
-    nodes = world.create_cluster_by_meet(3)
-    world.run_until(lambda: world.are_fully_meshed(nodes) and world.has_converged(), 8000)
+    nodes = create_cluster_by_meet(world, 3)
+    world.run_until(lambda: are_fully_meshed(nodes) and world.has_converged(), 8000)
     thief, victim = nodes[2], nodes[0]
     thief.apply_effects(thief.cluster.operations.del_slots([7], world.now_ms))
     thief.apply_effects(thief.cluster.operations.add_slots([7], world.now_ms))
@@ -90,8 +91,8 @@ def test_higher_epoch_wins_and_the_loser_drops_the_keys_of_lost_slots() -> None:
 def test_claim_with_a_lower_epoch_is_corrected_by_update() -> None:
     """The claimant receives an UPDATE message and gives the slot up."""
     world = CheckedWorld(4, checks_owners=False)
-    nodes = world.create_cluster_by_meet(3)
-    world.run_until(lambda: world.are_fully_meshed(nodes) and world.has_converged(), 8000)
+    nodes = create_cluster_by_meet(world, 3)
+    world.run_until(lambda: are_fully_meshed(nodes) and world.has_converged(), 8000)
     claimant, owner = nodes[0], nodes[2]
     slot = SLOT_COUNT - 1
     claimant.apply_effects(claimant.cluster.operations.del_slots([slot], world.now_ms))
@@ -124,10 +125,10 @@ def test_primary_that_loses_its_last_slot_replicates_the_winner_with_its_replica
 
 def test_replica_roles_become_known_everywhere() -> None:
     world = CheckedWorld(6)
-    nodes = world.create_cluster_by_meet(3)
-    extra = world.start_new_nodes(3)
+    nodes = create_cluster_by_meet(world, 3)
+    extra = start_new_nodes(world, 3)
     world.meet([nodes[0], *extra])
-    world.run_until(lambda: world.are_fully_meshed(nodes + extra) and world.has_converged(), 15_000)
+    world.run_until(lambda: are_fully_meshed(nodes + extra) and world.has_converged(), 15_000)
     for primary, replica in zip(nodes, extra, strict=True):
         replica.apply_effects(replica.cluster.operations.replicate(primary.id, False, world.now_ms))
         assert replica.following == (primary.id, primary.ip)
@@ -150,8 +151,8 @@ def test_replica_roles_become_known_everywhere() -> None:
 
 def test_slot_moves_with_the_setslot_sequence_of_redis_cli() -> None:
     world = CheckedWorld(7)
-    nodes = world.create_cluster_by_meet(3)
-    world.run_until(lambda: world.are_fully_meshed(nodes) and world.has_converged(), 8000)
+    nodes = create_cluster_by_meet(world, 3)
+    world.run_until(lambda: are_fully_meshed(nodes) and world.has_converged(), 8000)
     source, target, _ = nodes
     for node, order, other in ((target, "importing", source), (source, "migrating", target)):
         operations = node.cluster.operations
@@ -171,8 +172,8 @@ def test_slot_moves_with_the_setslot_sequence_of_redis_cli() -> None:
 
 def test_importing_slot_stays_open_when_it_moves_to_a_third_node() -> None:
     world = CheckedWorld(8)
-    nodes = world.create_cluster_by_meet(3)
-    world.run_until(lambda: world.are_fully_meshed(nodes) and world.has_converged(), 8000)
+    nodes = create_cluster_by_meet(world, 3)
+    world.run_until(lambda: are_fully_meshed(nodes) and world.has_converged(), 8000)
     importer, source, other = nodes
     first, _ = source.cluster.slotmap.ranges_of(source.id)[0]
     importer.apply_effects(set_slot_importing(importer.cluster.operations, first, source.id, world.now_ms))
@@ -251,8 +252,8 @@ def test_node_that_missed_an_ownership_change_steps_down() -> None:
 
 def test_reset_soft_keeps_the_id_and_hard_does_not() -> None:
     world = CheckedWorld(12)
-    nodes = world.create_cluster_by_meet(3)
-    world.run_until(lambda: world.are_fully_meshed(nodes) and world.has_converged(), 8000)
+    nodes = create_cluster_by_meet(world, 3)
+    world.run_until(lambda: are_fully_meshed(nodes) and world.has_converged(), 8000)
     node = nodes[0]
     before = node.id
     node.apply_effects(node.cluster.operations.reset(False, False, world.now_ms))
@@ -289,10 +290,10 @@ def test_cluster_converges_after_random_faults(seed: int) -> None:
         elif victim.running and victim.cluster.myself.is_primary:
             victim.apply_effects(victim.cluster.operations.bump_epoch(world.now_ms))
         world.run(random.randrange(3000))
-        world.revive_nodes(nodes, chance=0.5)
+        revive_nodes(world, nodes, chance=0.5)
         if random.random() < 0.4:
             world.network.partitioned_pairs.clear()
-    world.revive_nodes(nodes)
+    revive_nodes(world, nodes)
     world.network.heal()
     world.run_until(lambda: world.has_converged(nodes), 15_000, "agreement after healing")
     assert len({node.cluster.myself.config_epoch for node in nodes if node.cluster.myself.is_primary}) == 3
@@ -306,7 +307,7 @@ def test_forged_claim_from_a_non_member_changes_nothing() -> None:
     world = CheckedWorld(13, checks_owners=False)
     nodes = world.start_planned_cluster(3, 0)
     world.run(3000)
-    forger = world.start_new_nodes(1)[0]
+    forger = start_new_nodes(world, 1)[0]
     forger.apply_effects(forger.cluster.operations.add_slots(range(SLOT_COUNT), world.now_ms))
     forger.apply_effects(forger.cluster.operations.set_config_epoch(999, world.now_ms))
     before = [(world.get_slot_owners(node), node.cluster.current_epoch) for node in nodes]
@@ -322,8 +323,8 @@ def test_forged_claim_from_a_non_member_changes_nothing() -> None:
 @pytest.mark.parametrize("is_marked", [False, True])
 def test_source_that_is_told_to_take_a_slot_back_does_not_outbid_the_target_forever(pause_ms: int, is_marked: bool) -> None:
     world = CheckedWorld(5, checks_owners=False)
-    nodes = source, target, _ = world.create_cluster_by_meet(3)
-    world.run_until(lambda: world.are_fully_meshed(nodes) and world.has_converged(), 8000)
+    nodes = source, target, _ = create_cluster_by_meet(world, 3)
+    world.run_until(lambda: are_fully_meshed(nodes) and world.has_converged(), 8000)
     target.apply_effects(set_slot_importing(target.cluster.operations, 7, source.id, world.now_ms))
     source.apply_effects(set_slot_migrating(source.cluster.operations, 7, target.id, world.now_ms))
     target.apply_effects(set_slot_node(target.cluster.operations, 7, target.id, False, world.now_ms))
@@ -375,8 +376,8 @@ def test_target_keeps_slots_that_move_at_random_within_milliseconds(seed: int) -
 
 def test_ping_in_flight_does_not_take_back_a_slot_that_has_since_moved_twice() -> None:
     world = CheckedWorld(6, checks_owners=False)
-    nodes = first, second, third = world.create_cluster_by_meet(3)
-    world.run_until(lambda: world.are_fully_meshed(nodes) and world.has_converged(), 8000)
+    nodes = first, second, third = create_cluster_by_meet(world, 3)
+    world.run_until(lambda: are_fully_meshed(nodes) and world.has_converged(), 8000)
     first.cluster.raise_current_epoch(100)
     first.apply_effects(first.cluster.operations.bump_epoch(world.now_ms))
     first.cluster.gossip.push_state(first.cluster.members[third.id], world.now_ms)

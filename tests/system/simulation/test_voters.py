@@ -17,6 +17,7 @@ from hashslot.cluster.synchronous.sync_state import RoundPhase, next_sync_epoch
 from hashslot.cluster.voters import voter_list, voter_rounds
 from hashslot.gossip.ids import random_id
 from hashslot.gossip.sync_status import Ballot, ShardRecord, VoterList, VoterStatus
+from tests.support.simulated.worlds import revive_nodes, start_new_nodes
 from tests.system.simulation.fault_nodes import SLOTS, FaultRunNode
 from tests.system.simulation.shards import LONG_MS, LONG_TIMEOUT_MS, TIMEOUT_MS, Shard, add_primaries, move_slots
 from tests.system.simulation.sync_run import SyncFaultRun
@@ -287,7 +288,7 @@ def test_forgetting_a_spare_node_gives_up_no_shard_that_has_not_been_met() -> No
         host.kill()
 
     def grow_and_forget() -> None:
-        new = world.start_new_nodes(2)
+        new = start_new_nodes(world, 2)
         world.meet([shard.primary, *new])
         world.run(4 * TIMEOUT_MS)
         for target, ranges in zip(new, take_last_slots(shard.primary, 2), strict=True):
@@ -312,7 +313,7 @@ def test_shard_whose_known_nodes_are_forgotten_stays_listed_while_another_node_h
     find_replica(shard, away).kill()
 
     def replace_nodes() -> None:
-        (new,) = world.start_new_nodes(1)
+        (new,) = start_new_nodes(world, 1)
         world.meet([shard.primary, new])
         world.run(4 * TIMEOUT_MS)
         shard.replica.kill()
@@ -382,7 +383,7 @@ def test_growing_and_shrinking_never_take_the_cluster_down(shard: Shard) -> None
 
 
 def test_new_primary_serves_as_soon_as_it_has_met_the_listed_shards(shard: Shard) -> None:
-    world, (new,) = shard.world, shard.world.start_new_nodes(1)
+    world, (new,) = shard.world, start_new_nodes(shard.world, 1)
     world.network.partition({new.name}, {host.name for host in shard.others})
     world.meet([shard.primary, new])
     world.run_until(lambda: bool(get_listed(new)), LONG_MS)
@@ -401,7 +402,7 @@ def test_list_follows_shards_that_join_while_a_whole_shard_is_down() -> None:
     for host in (find_replica(shard, lost), lost):
         host.kill()
     world.run(3 * TIMEOUT_MS)
-    new = world.start_new_nodes(4)
+    new = start_new_nodes(world, 4)
     world.meet([source, *new])
     world.run(LONG_MS)
     for target, ranges in zip(new, take_last_slots(source, 4), strict=True):
@@ -424,7 +425,7 @@ def test_emptied_shard_stays_while_the_others_need_its_vote() -> None:
     assert leaving.cluster.myself.is_voter and shard.write(shard.primary)
     failed.start()  # Ahead of its replica, which could otherwise be elected.
     shard.world.run(TIMEOUT_MS // 4)
-    shard.world.revive_nodes(shard.world.hosts)
+    revive_nodes(shard.world, shard.world.hosts)
     shard.world.run_until(lambda: leaving.following[0] == shard.primary.id, LONG_MS)
 
 
@@ -495,7 +496,7 @@ def test_owners_vote_while_a_node_knows_no_list(shard: Shard) -> None:
     def restart_replica(*, behaves_like_redis):
         shard.replica.kill()
         shard.replica.behaves_like_redis = behaves_like_redis
-        shard.world.revive_nodes([shard.replica])
+        revive_nodes(shard.world, [shard.replica])
 
     others = [host for host in shard.world.hosts if host is not shard.replica]
     restart_replica(behaves_like_redis=True)

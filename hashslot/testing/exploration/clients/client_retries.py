@@ -2,7 +2,6 @@
 
 The libraries' own retry loops do the work, so a transaction under WATCH, for example, behaves as it does in production.
 Their settings are replaced where they are read, which includes existing clients and leaves no client changed.
-Only redis-py 3 has no such loop for connection errors, so its calls are repeated here.
 """
 
 import copy
@@ -20,13 +19,13 @@ from hashslot.testing.private_interfaces import require_attributes
 
 _ERROR_HANDLERS = ("_disconnect_raise", "_disconnect_raise_connect", "_disconnect_raise_reset", "_disconnect_reset_raise")
 """In valkey-py, and in redis-py before 6.0, these end the retries unless the connection's `retry_on_error` has the error."""
-_PIPELINE_STATE = ("command_stack", "scripts", "explicit_transaction")
-"""The attributes that a pipeline of redis-py 3 replaces after an error."""
 _CLUSTER_ATTEMPTS = "cluster_error_retry_attempts"
 
 
 def check_retry_policies() -> None:
     """Check that `force_retries` can change the installed libraries' policies. Raises: RuntimeError if it cannot."""
+    if not any(owner.__module__ == "redis.retry" for owner in list_classes("retry")):
+        raise RuntimeError("The option `retry` needs redis-py 4 or later. Upgrade redis-py, or remove the option.")
     for owner in list_classes("retry", "asyncio.retry"):
         if owner.__name__ == "Retry":
             library = owner.__module__.partition(".")[0]
@@ -45,10 +44,6 @@ def force_retries() -> Iterator[None]:
             patches.enter_context(wrap_methods(list_classes("client", "asyncio.client"), name, _wrap_error_handler))
         for name in ("execute_command", "execute"):
             patches.enter_context(wrap_methods(clusters, name, partial(_wrap_cluster_method, patches)))
-        if not any(policy.__module__ == "redis.retry" for policy in policies):
-            old = {owner.__name__: [owner] for owner in list_classes("client") if owner.__module__ == "redis.client"}
-            patches.enter_context(wrap_methods(old.get("Redis", ()), "execute_command", _repeat_call))
-            patches.enter_context(wrap_methods(old.get("Pipeline", ()), "execute", _repeat_call))
         yield
 
 
@@ -110,22 +105,6 @@ def _wrap_error_handler(owner: type, original: Method) -> Method:
         return original(client, PatchedView(connection, retry_on_error=listed, retry_on_timeout=True), *args, **kwargs)
 
     return handle
-
-
-def _repeat_call(owner: type, original: Method) -> Method:
-    """Wrap `original`, with which redis-py 3 sends a command or a pipeline, so that it is repeated once after an error."""
-    errors = _list_retried_errors(owner)
-
-    def call(client: object, /, *args: Any, **kwargs: Any) -> Any:
-        """Call the original method, and again after a connection error or a timeout. WATCH turns those into WatchError."""
-        state = {name: value for name, value in vars(client).items() if name in _PIPELINE_STATE}
-        try:
-            return original(client, *args, **kwargs)
-        except errors:
-            vars(client).update(state)
-            return original(client, *args, **kwargs)
-
-    return call
 
 
 def _wrap_cluster_method(patches: ExitStack, owner: type, original: Method) -> Method:
