@@ -7,7 +7,7 @@ cluster.json, and each step leaves a cluster that serves. That is why repeating 
 import copy
 import os
 import shutil
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -38,6 +38,7 @@ from hashslot.local.records.detached import find_detached
 from hashslot.local.records.run_directory import has_launcher, read_own_record, update_record
 from hashslot.local.remote_control.launcher_client import LauncherClient
 from hashslot.local.remote_control.messages import LauncherAction, LauncherCommand, LauncherReply
+from hashslot.local.spec.options import NodeOptions
 from hashslot.node.aof.retained_files import REMOVED_NODE_PREFIX, RETAINED_DIRECTORY, read_roles
 from hashslot.node.replication.discarded import DIRECTORY_NAME as DISCARDED_DIRECTORY
 from hashslot.node.settings.config import Config
@@ -105,7 +106,7 @@ class LiveCluster:
         addresses = {NodeId(child.id): get_host_port(child) for child in self.setup.children}
         return RemoteCluster(get_host_port(self.setup.children[0]), self.connect_options, own_addresses=addresses)
 
-    def parse_options(self, options: Sequence[str]) -> Config:
+    def parse_options(self, options: NodeOptions) -> Config:
         """Return the settings that the nodes would share with `options`. Raises: LaunchError if those are invalid."""
         setup = copy.copy(self.setup)
         setup.set_node_options(options)
@@ -172,6 +173,8 @@ class LiveCluster:
 
     def start_node(self, child: ChildNode) -> None:
         """Have the launcher start `child` unless it runs, and set its `pid`. Raises: LaunchError if it does not."""
+        if not child.pid:
+            self.setup.share_changed_logins(child)
         child.pid = self.send_order("start", child).get(child.name, 0)
         if not child.pid:  # A launcher of version 0.8 gives no reason.
             raise LaunchError(describe_refused_process(f"node {child.name}", "the launcher has not created its process"))

@@ -35,6 +35,8 @@ _NOT_HEALTHY_STATUS = 1
 """The exit status if the nodes have been started and keep running, but the cluster is not healthy."""
 _TEMPORARY_FAILURE_STATUS = 75
 """EX_TEMPFAIL of sysexits.h."""
+_PASSWORD_VARIABLES = ("HASHSLOT_PASSWORD", "HASHSLOT_AUTH")
+"""The variables for the image's password, and for the login of the tools. Neither gives `hashslot up` a password."""
 
 
 def run_up(given: dict[str, Any], options: Sequence[str], flags: Sequence[str], *, detach: bool, as_json: bool) -> None:
@@ -54,7 +56,7 @@ def run_up(given: dict[str, Any], options: Sequence[str], flags: Sequence[str], 
                 return
         if detach:
             run_attached = partial(run_up, given, options, flags, detach=False, as_json=True)
-            _run_detached(arguments, options, run_attached, as_json, may_be_running=given["port"] != 0 and not directory)
+            _run_detached(arguments, run_attached, as_json, may_be_running=given["port"] != 0 and not directory)
         else:
             _run_cluster(_build_launch_options(options, **given), given["control_port"], as_json)
     except (LaunchError, LocalServerError) as error:
@@ -88,7 +90,8 @@ def _build_launch_options(
 ) -> LaunchOptions:
     """Return the `LaunchOptions` for the parsed options of `hashslot up`. `options` are the arguments for each node."""
     from hashslot.local.launching.launch_options import LaunchOptions
-    from hashslot.local.launching.node_options import ASYNC_SETTINGS, REHEARSE_SETTINGS, SYNC_SETTINGS, override_includes
+    from hashslot.local.launching.node_options import ASYNC_SETTINGS, REHEARSE_SETTINGS, SYNC_SETTINGS
+    from hashslot.local.spec.options import NodeOptions
 
     defaults = dict(SYNC_SETTINGS if sync else ASYNC_SETTINGS if is_async else {})
     if given["no_password"]:
@@ -96,7 +99,9 @@ def _build_launch_options(
     if rehearse or control_port is not None:
         defaults |= REHEARSE_SETTINGS
     given |= {"directory": given["directory"] and given["directory"].absolute(), **({"nodes": 1} if standalone else {})}
-    return LaunchOptions(**given, clustered=not standalone, options=override_includes(options, defaults))
+    variable = next((name for name in _PASSWORD_VARIABLES if os.environ.get(name)), "")
+    arguments = NodeOptions.parse(options).complete(defaults).arguments
+    return LaunchOptions(**given, clustered=not standalone, options=arguments, password_variable=variable)
 
 
 def _run_cluster(requested: LaunchOptions, control_port: int | None, as_json: bool) -> None:
@@ -176,9 +181,7 @@ def _open_control_port(launcher: Launcher, port: int | None) -> Address | None:
     return control.address
 
 
-def _run_detached(
-    arguments: Sequence[str], options: Sequence[str], run_attached: Callable[[], None], as_json: bool, may_be_running: bool
-) -> None:
+def _run_detached(arguments: Sequence[str], run_attached: Callable[[], None], as_json: bool, may_be_running: bool) -> None:
     """Start `hashslot up` with `arguments` in the background, and print its output once its nodes are ready.
 
     If `may_be_running` is true and a background cluster already has the same arguments, that cluster is reported and none
@@ -187,10 +190,10 @@ def _run_detached(
     from hashslot.local.records.detached import find_started_with, start_detached
 
     if may_be_running and (description := find_started_with(arguments)):
-        from hashslot.local.records.running import check_health, find_running, read_login
+        from hashslot.local.records.running import check_health, find_running
 
         for server in find_running(description["host"], description["port"]):
-            summary = check_health(server, read_login(server, options))
+            summary = check_health(server)
             _require_healthy(server.kind, server.url, summary.health, summary.reason)
             echo(f"Your {server.kind} {server.url} is already running with these options, and keeps its data.", err=as_json)
         _print_background_cluster(description, as_json)

@@ -9,12 +9,11 @@ from msgspec import Struct, convert
 
 from hashslot.client.options import ConnectOptions, StoredLogin, TlsOptions
 from hashslot.health.summary import HealthSummary
-from hashslot.local.launching.children import LOG_FILE, SECRET_FILE
-from hashslot.local.launching.node_options import choose_admin_login, may_restrict_default_user, share_includes
+from hashslot.local.launching.children import LOG_FILE
 from hashslot.local.observer import LocalObserver
 from hashslot.local.records.detached import find_detached
 from hashslot.local.records.run_directory import LocalServerError, has_launcher, read_own_record, read_records
-from hashslot.node.access.launcher_login import CONTROL_USER
+from hashslot.local.spec.tool_login import find_tool_login
 
 if TYPE_CHECKING:
     from hashslot.node.settings.config import Config
@@ -115,38 +114,28 @@ def explain_conflict(host: str | None = None, port: int | None = None, directory
     return ""
 
 
-def _read_settings(server: RunningServer, options: Sequence[str] = ()) -> Config | None:
-    """Return the stored settings of `server`, or those of the node `options` if it stores none. None if they are invalid."""
+def _read_settings(server: RunningServer) -> Config | None:
+    """Return the stored settings of `server`, or None if it stores none, or they are invalid."""
     # Imported late, because they load a whole node.
     from hashslot.local.launching.cluster_dir import CorruptManifestError, read_manifest
     from hashslot.node.runtime.configuration import read_config
     from hashslot.node.settings.config_file import ConfigFileError
 
     try:
-        stored = read_manifest(Path(server.directory))
-        mode = ["--cluster-enabled", "yes"] if server.kind == "cluster" else []
-        return read_config([*mode, *share_includes(stored.options if stored else options)])
+        if (stored := read_manifest(Path(server.directory))) is None:
+            return None
+        return read_config(["--cluster-enabled", "yes", *stored.options.share_includes().arguments])
     except OSError, CorruptManifestError, ConfigFileError:
         return None
 
 
-def read_login(server: RunningServer, options: Sequence[str]) -> Sequence[str]:
-    """Return the arguments of AUTH for `server`, which `hashslot up` has started with the node `options`."""
-    config = _read_settings(server, options)
-    return () if config is None else ConnectOptions(*choose_admin_login(config)).credentials
-
-
 def read_connect_options(server: RunningServer) -> ConnectOptions | None:
     """Return the TLS options and the stored login of `server`, or None unless this user's `hashslot up` still runs it."""
-    directory = Path(server.directory)
-    if not read_own_record(directory) or (config := _read_settings(server)) is None:
+    if not read_own_record(Path(server.directory)):
         return None
-    user, password = "", config.requirepass
-    if may_restrict_default_user(config):
-        with suppress(OSError):
-            user, password = CONTROL_USER, (directory / SECRET_FILE).read_text(encoding="utf-8")
-    login = StoredLogin(user, password, {(node.host, node.port) for node in server.nodes})
-    return ConnectOptions(tls=_build_tls_options(server), stored_login=login)
+    login = find_tool_login(Path(server.directory), _read_settings(server))
+    addresses = {(node.host, node.port) for node in server.nodes}
+    return ConnectOptions(tls=_build_tls_options(server), stored_login=StoredLogin(*login, addresses))
 
 
 def _build_tls_options(server: RunningServer) -> TlsOptions | None:
@@ -172,6 +161,6 @@ def check_health(server: RunningServer, login: Sequence[str] = ()) -> HealthSumm
     except OSError as error:
         return HealthSummary("unknown", f"its TLS files cannot be loaded ({error})")
     logins: list[Sequence[str]] = [(), login] if login else [()]  # Only a node that asks for a password is sent one.
-    with suppress(OSError):
-        logins.append((CONTROL_USER, Path(server.directory, SECRET_FILE).read_text(encoding="utf-8")))
+    if server.command != "node":  # Reading the stored settings would take longer than the check.
+        logins.append(ConnectOptions(*find_tool_login(Path(server.directory), None, is_launcher=True)).credentials)
     return LocalObserver(logins, tls).check_health((node.host, node.port) for node in server.nodes)
