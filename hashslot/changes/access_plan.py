@@ -98,6 +98,8 @@ def plan_access(cluster: LiveCluster, settings: NodeOptions, *, no_password: boo
 
     if "requirepass" not in settings and (password := _find_changed_password(nodes, setup.settings)):
         settings += NodeOptions.from_settings({"requirepass": password})
+        if "masterauth" in setup.manifest.options and all(node.peer_login == ("", password) for node in nodes):
+            settings = settings.complete({"masterauth": password})
         requested = cluster.parse_options(change_options(setup.manifest.options, settings))
         lines.append("CONFIG SET has changed the password on the running nodes, and that change is stored.")
     kept_options, kept_names = _keep_changed_users(cluster, nodes, settings, requested)

@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 
 from hashslot.node.base.files import write_atomically
-from hashslot.node.settings.decisions import Decision, Source, merge
+from hashslot.node.settings.decisions import Decision, ValueSource, merge
 from hashslot.node.settings.setting_types import to_bytes, to_text
 
 FILE_NAME = "kept-logins.json"
@@ -41,7 +41,7 @@ def read_changes(directory: Path) -> LoginChanges:
 
 def write_changes(directory: Path, changes: LoginChanges) -> None:
     """Replace the changes that the node in `directory` has kept. Raises: OSError."""
-    undone = [name for name, change in changes.items() if change.source is Source.CONFIGURED]
+    undone = [name for name, change in changes.items() if change.source is ValueSource.CONFIGURED]
     dropped = set(sorted(undone, key=lambda name: changes[name].changed_ms)[:-MAX_UNDONE_CHANGES])
     kept = {name: change for name, change in changes.items() if name not in dropped}
     write_atomically(directory / FILE_NAME, encode_changes(kept), 0o600)

@@ -11,7 +11,7 @@ import msgspec
 from hashslot.node.base.files import write_atomically
 from hashslot.node.base.logs import NOTICE, log
 from hashslot.node.settings.config import Config
-from hashslot.node.settings.decisions import Decision, Source, merge
+from hashslot.node.settings.decisions import Decision, ValueSource, merge
 
 FILE_NAME = "kept-settings.json"
 _NAMES = ("maxmemory", "maxmemory-policy", "replica-ignore-maxmemory")
@@ -28,7 +28,7 @@ def keep_memory_settings(config: Config) -> None:
     def store_changes() -> None:
         """Write the settings that differ from the configured ones. A full disk does not prevent a change."""
         decisions = {name: Decision(configured[name], config.format_value(name)) for name in _NAMES}
-        changes = {name: each for name, each in decisions.items() if each.source is Source.CHANGED}
+        changes = {name: each for name, each in decisions.items() if each.source is ValueSource.CHANGED}
         try:
             write_atomically(path, msgspec.json.encode(changes))
         except OSError as error:
@@ -39,7 +39,7 @@ def keep_memory_settings(config: Config) -> None:
         return
     decisions = merge(msgspec.json.decode(path.read_bytes(), type=dict[str, Decision[str]]), configured)
     for name in _NAMES:
-        if (kept := decisions[name]).source is Source.CHANGED:
+        if (kept := decisions[name]).source is ValueSource.CHANGED:
             config.load(name, [kept.value])
             log.log(NOTICE, "%s is %s, as CONFIG SET has left it, instead of %s", name, kept.value, kept.configured)
     store_changes()

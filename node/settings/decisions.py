@@ -13,7 +13,7 @@ from enum import Enum
 from msgspec import Struct
 
 
-class Source(Enum):
+class ValueSource(Enum):
     """Where a value comes from."""
 
     CONFIGURED = "the options of the last start"
@@ -28,9 +28,9 @@ class Decision[Value](Struct, frozen=True, omit_defaults=True):
     changed_ms: int = 0
 
     @property
-    def source(self) -> Source:
+    def source(self) -> ValueSource:
         """Where `value` comes from."""
-        return Source.CONFIGURED if self.value == self.configured else Source.CHANGED
+        return ValueSource.CONFIGURED if self.value == self.configured else ValueSource.CHANGED
 
     def __repr__(self) -> str:
         """Return a description without the values, which may be passwords."""

@@ -153,8 +153,8 @@ SUPPORTED = {
     "launcher-secret-file": "The password with which `hashslot up` and the fixtures log in, whatever the ACL. They set it.",
     "keep-changes": (
         "Store what commands do to users, `requirepass`, `masteruser`, `masterauth`, `maxmemory`, `maxmemory-policy` and "
-        "`replica-ignore-maxmemory`, and apply it at the next start, unless that has another value than the last. "
-        "`hashslot up --dir` and a container's member set it."
+        "`replica-ignore-maxmemory`, and apply it at the next start, unless that has another value than the last. Also take "
+        "later changes of users from the other members. The clusters of `hashslot up` and a container's member set it."
     ),
     "rehearse-sentinel": "Answer as a Sentinel endpoint of a test. `SentinelGroup` sets it.",
     "target": "A managed service whose restrictions apply: `elasticache`, `elasticache-serverless`, `memorydb` or a file.",

@@ -26,7 +26,7 @@ from hashslot.node.base.files import remove_durably
 from hashslot.node.runtime.kept_logins import describe_logins
 from hashslot.node.settings.config import Config
 from hashslot.node.settings.config_rewrite import quote_user_rules
-from hashslot.node.settings.decisions import Source, choose_latest
+from hashslot.node.settings.decisions import ValueSource, choose_latest
 from hashslot.node.settings.setting_types import to_bytes, to_text
 
 
@@ -65,7 +65,7 @@ def _require_times(names: Collection[str], copies: dict[Path, LoginChanges]) -> 
     """Raise LaunchError if the `copies` differ in one of the changes `names`, which version 0.8 stored without a time."""
     for name in names:
         changes = {path: copy[name] for path, copy in copies.items() if name in copy}
-        paths = {change.value: str(path) for path, change in changes.items() if change.source is Source.CHANGED}
+        paths = {change.value: str(path) for path, change in changes.items() if change.source is ValueSource.CHANGED}
         if len(paths) > 1:
             raise LaunchError(
                 f"Commands have changed {name} in different ways on two nodes. "
@@ -75,7 +75,7 @@ def _require_times(names: Collection[str], copies: dict[Path, LoginChanges]) -> 
 
 def list_new_values(changes: LoginChanges) -> dict[str, str]:
     """Return the values of those `changes` that differ from the configured ones."""
-    return {name: to_text(change.value) for name, change in changes.items() if change.source is Source.CHANGED}
+    return {name: to_text(change.value) for name, change in changes.items() if change.source is ValueSource.CHANGED}
 
 
 def apply_changes(options: NodeOptions, config: Config, values: dict[str, str]) -> NodeOptions:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from hashslot.local.spec.options import NO_OPTIONS, USER_PREFIX, NodeOptions, Option, OptionValue
 from hashslot.node.access.user import DEFAULT_USER, hash_password
 from hashslot.node.settings.config import Config
-from hashslot.node.settings.decisions import Decision, Source, merge
+from hashslot.node.settings.decisions import Decision, ValueSource, merge
 from hashslot.node.settings.setting_types import to_bytes
 
 _DEFAULT_USER_OPTION = USER_PREFIX + DEFAULT_USER
@@ -62,7 +62,7 @@ def merge_spec(
     before = {name: Decision(last.get(name, ()), current.get(name, ())) for name in {*current, *given, *changed.names}}
     decisions = merge(before, given, changed.by_name)
     differing = [name for name in given if given[name] != current.get(name)]
-    kept = [name for name in differing if decisions[name].source is Source.CHANGED]
+    kept = [name for name in differing if decisions[name].source is ValueSource.CHANGED]
     applied = [name for name in differing if name not in kept]
 
     options = stored.options

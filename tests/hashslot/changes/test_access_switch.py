@@ -1,6 +1,7 @@
 """`hashslot restart` changes users, passwords and certificates under a client, and revives no revoked login."""
 
 import json
+import re
 import shutil
 from functools import partial
 from itertools import count
@@ -210,19 +211,37 @@ def test_rotation_that_is_killed_within_a_switch_finishes_when_it_is_repeated(cl
     assert list_accepted(cluster, "", ":old", ":new", ":newest") == [":newest"]
 
 
-def test_password_that_was_changed_on_the_nodes_is_named_and_can_be_stored(cluster, tmp_path):
+def test_password_that_was_changed_on_the_nodes_reaches_every_tool_and_a_missing_node(cluster, tmp_path):
+    cluster.start(*PAIR, "--dir", tmp_path / "data", "--masterauth", "old", password="old")
+    cluster.kill(cluster.port + 1)
+    cluster.execute(cluster.port, "CONFIG", "SET", "requirepass", "new")
+    cluster.access["password"] = "new"
+    run("up", "--dir", cluster.directory)
+    assert "No problem found." in run("cluster", "check") and "healthy" in run("status")
+    assert "CONFIG SET has changed the password" in run("restart", "--yes")
+    assert list_accepted(cluster, ":old", ":new") == [":new"]
+    cluster.reboot()
+
+
+def test_node_that_the_others_would_reject_is_not_started_until_a_restart_has_stored_the_password(cluster, tmp_path):
     cluster.start(*PAIR, "--dir", tmp_path / "data", password="old")
-    call_all(cluster, "CONFIG", "SET", "masterauth", "new")
     call_all(cluster, "ACL", "SETUSER", "default", ">new", "<old")
     cluster.access["password"] = "new"
-    outputs = [run("scale", "--shards", 2, "--yes", status=1), run("restart", "--yes", status=1)]
+    outputs = [run("scale", "--shards", 2, "--yes", status=1)]
     cluster.kill(cluster.port + 1)
     outputs += [run("up", "--dir", cluster.directory, status=2), run("scale", "--shards", 2, "--yes", status=1)]
     for output in outputs:
-        assert "restart --setting requirepass=PASSWORD" in output and "Waiting" not in output
+        assert "Run `hashslot restart`" in output and "Waiting" not in output
     run("restart", "--requirepass", "new", "--yes")
     assert list_accepted(cluster, ":old", ":new") == [":new"]
     cluster.reboot()
+
+
+def test_check_names_a_user_that_differs_and_no_setting_that_synchronous_nodes_ignore(cluster, tmp_path):
+    cluster.start(*PAIR, "--dir", tmp_path / "data", "--user", "app on >a +@read", "--no-appendfsync-on-rewrite", "yes")
+    assert "No problem found." in run("cluster", "check")
+    cluster.execute(cluster.port, "ACL", "DELUSER", "app")
+    assert re.search(r"these users differ between \S+ and the other nodes: app", " ".join(run("cluster", "check").split()))
 
 
 def test_password_is_not_stored_with_a_masterauth_that_the_nodes_reject_and_both_can_be_repaired(cluster, tmp_path):

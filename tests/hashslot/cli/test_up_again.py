@@ -19,6 +19,7 @@ from hashslot.local.launching import relocation
 from hashslot.local.launching.cluster_setup import ClusterSetup
 from hashslot.local.launching.launch_options import LaunchOptions
 from hashslot.local.records.run_directory import CLUSTER_LOCK_FILE, read_own_record, write_own_record
+from hashslot.local.spec.options import NodeOptions
 from hashslot.node.base.files import acquire_lock
 from hashslot.node.runtime.configuration import read_config
 from tests.support.processes.polling import until
@@ -138,7 +139,7 @@ def test_missing_node_starts_with_the_stored_options_and_not_with_those_of_an_in
     write_keys(port)
     setup = ClusterSetup(LaunchOptions(directory=data))
     setup.load_running()
-    setup.set_node_options(["--logfile", "missing/node.log"])
+    setup.set_node_options(NodeOptions.parse(["--logfile", "missing/node.log"]))
     launcher, child = LiveCluster(setup, None), setup.children[1]
     pid = launcher.send_order("restart", child)[child.name]
     os.kill(pid, signal.SIGTERM)

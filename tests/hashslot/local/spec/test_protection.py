@@ -3,7 +3,9 @@
 import json
 
 import pytest
+from click.testing import CliRunner
 
+from hashslot.cli.main import main
 from hashslot.local.errors import LaunchError
 from hashslot.local.launching.cluster_setup import ClusterSetup
 from hashslot.local.launching.launch_options import LaunchOptions
@@ -39,6 +41,14 @@ def test_options_that_would_open_a_cluster_are_refused(prepare, tmp_path, option
     with pytest.raises(LaunchError, match="--no-password"):
         prepare(*options)
     assert prepare().requirepass == "secret"
+
+
+@pytest.mark.parametrize("name", ["HASHSLOT_AUTH", "HASHSLOT_PASSWORD"])
+def test_password_in_the_environment_starts_no_open_cluster(prepare, tmp_path, name):
+    result = CliRunner().invoke(main, ["up", "--detach", "--dir", str(tmp_path), "--port", "0"], env={name: "s3cret"})
+    assert result.exit_code == 2 and f"{name} is set" in result.output and "s3cret" not in result.output
+    assert not prepare(password_variable=name, no_password=True).requirepass
+    assert prepare("--requirepass", "other", password_variable=name).requirepass == "other"
 
 
 def test_emptied_aclfile_is_refused(prepare, tmp_path_factory):
