@@ -24,13 +24,10 @@ _PIPE_WIDTH = 110
 _RANGES_SHOWN = 6
 
 
-def make_console(*, stderr: bool = False) -> Console:
-    """Return a rich console that writes to stdout, or to stderr if `stderr` is true.
-
-    If the output is not a terminal, the console has a fixed width.
-    """
-    out = Console(stderr=stderr, highlight=False)
-    return out if out.is_terminal else Console(stderr=stderr, highlight=False, width=_PIPE_WIDTH)
+def make_console() -> Console:
+    """Return a rich console that writes to stdout. If that is not a terminal, the console has a fixed width."""
+    out = Console(highlight=False)
+    return out if out.is_terminal else Console(highlight=False, width=_PIPE_WIDTH)
 
 
 def print_line(text: str) -> None:

@@ -72,7 +72,7 @@ class TerminalReporter(Reporter):
     def __init__(self, yes: bool = False, dry_run: bool = False) -> None:
         """Create a reporter for a command with these values of --yes and --dry-run."""
         super().__init__()
-        self.yes = yes
+        self._yes = yes
         self.dry_run = dry_run
 
     def report(self, *lines: str) -> None:
@@ -91,7 +91,7 @@ class TerminalReporter(Reporter):
 
     def confirm(self, question: str = "Continue?") -> bool:
         """Ask `question` unless the options answer it. Exits with status 1 if the user declines."""
-        return confirm_plan(self.yes, self.dry_run, question)
+        return confirm_plan(self._yes, self.dry_run, question)
 
     @contextmanager
     def track_moves(self, slots: int, keys: int) -> Iterator[None]:

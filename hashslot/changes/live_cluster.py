@@ -14,9 +14,9 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from hashslot.admin import display
-from hashslot.admin.options import confirm_plan
 from hashslot.admin.remote.connection import AdminError
 from hashslot.admin.remote.remote_cluster import RemoteCluster
+from hashslot.admin.reporter import Reporter
 from hashslot.client.options import ConnectOptions
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import BUS_PORT_OFFSET, Address, NodeId
@@ -112,13 +112,13 @@ class LiveCluster:
         setup.set_node_options(options)
         return setup.settings
 
-    def confirm(self, *, yes: bool, dry_run: bool) -> bool:
-        """Return whether to run the plan that has been printed, as `confirm_plan` does, and note that in `is_changing`."""
-        self.is_changing = confirm_plan(yes, dry_run)
+    def confirm(self, reporter: Reporter) -> bool:
+        """Return whether to run the plan that `reporter` has been given, and note that in `is_changing`."""
+        self.is_changing = reporter.confirm()
         return self.is_changing
 
-    def start_missing_nodes(self, *, yes: bool, dry_run: bool) -> bool:
-        """Start the members that do not run, after asking the user. Return False if `dry_run` has prevented that.
+    def start_missing_nodes(self, reporter: Reporter) -> bool:
+        """Start the members that do not run, after asking the user. Return False if a dry run has prevented that.
 
         Raises: LaunchError if one does not start, or a running one rejects the stored login.
         """
@@ -126,13 +126,13 @@ class LiveCluster:
         missing = [child for child in self.setup.children if not child.pid or child.is_lost]
         if not missing:
             if any(map(self._is_starting, self.setup.children)):  # An interrupted restart has just stopped it.
-                self.wait_until_ready(display.print_line)
+                self.wait_until_ready(reporter.report)
             return True
         names = ", ".join(child.name for child in missing)
-        display.print_line(f"These nodes are not running, and are started before the rest is planned: {names}.")
-        if not confirm_plan(yes, dry_run):
+        reporter.report(f"These nodes are not running, and are started before the rest is planned: {names}.")
+        if not reporter.confirm():
             return False
-        self.complete(display.print_line)
+        self.complete(reporter.report)
         return True
 
     def _is_starting(self, child: ChildNode) -> bool:

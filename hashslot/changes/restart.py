@@ -15,6 +15,7 @@ from hashslot.admin.members.resizing import wait_for_migrations
 from hashslot.admin.remote.connection import AdminError
 from hashslot.admin.remote.memory_usage import query_memory
 from hashslot.admin.remote.remote_cluster import RemoteCluster
+from hashslot.admin.reporter import Reporter
 from hashslot.changes import setting_changes
 from hashslot.changes.access_plan import AccessPlan, plan_access
 from hashslot.changes.access_switch import close_revoked_connections, switch_access
@@ -52,7 +53,7 @@ _MINIMUMS = ("min-sync-replicas", "min-replicas-to-write")
 """These fall before the first restart, so that no old value refuses writes. They rise only with each node's own restart."""
 
 
-def run_restart(cluster: LiveCluster, values: Mapping[str, str], *, no_password: bool, yes: bool, dry_run: bool) -> None:
+def run_restart(cluster: LiveCluster, values: Mapping[str, str], reporter: Reporter, *, no_password: bool) -> None:
     """Restart the nodes of `cluster` one at a time, with this version, and with the settings in `values` as well.
 
     No node restarts if those are only logins. `no_password` removes the password.
@@ -64,20 +65,20 @@ def run_restart(cluster: LiveCluster, values: Mapping[str, str], *, no_password:
     given = locate_files(NodeOptions.from_settings({"requirepass": "", **values} if no_password else values))
     refuse_streams(given)
     settings = _complete_mode(cluster, given)
-    access = plan_access(cluster, settings, no_password=no_password, dry_run=dry_run)
+    access = plan_access(cluster, settings, no_password=no_password, dry_run=reporter.dry_run)
     if access.is_urgent:
         for line in (*access.lines, "The logins and certificates are switched and stored before the rest is planned."):
             display.print_line(line)
-        if not cluster.confirm(yes=yes, dry_run=dry_run):
+        if not cluster.confirm(reporter):
             return
         switch_access(cluster, access)
-    if not cluster.start_missing_nodes(yes=yes, dry_run=dry_run):
+    if not cluster.start_missing_nodes(reporter):
         return
     if len(access.nodes) < len(setup.children) or access.is_urgent:
-        access = plan_access(cluster, settings, no_password=no_password, dry_run=dry_run)
+        access = plan_access(cluster, settings, no_password=no_password, dry_run=reporter.dry_run)
     has_only_logins = all(name in login_changes.SETTINGS or name.startswith(USER_PREFIX) for name in settings.names)
     if settings and has_only_logins and all(node.reads_secret for node in access.nodes):
-        _change_logins(cluster, access, yes=yes, dry_run=dry_run)
+        _change_logins(cluster, access, reporter)
         return
     with cluster.connect() as remote:
         wait_for_migrations(remote)
@@ -95,7 +96,7 @@ def run_restart(cluster: LiveCluster, values: Mapping[str, str], *, no_password:
         lines += describe_restarts(remote.observed, children, needed_replicas)
     for line in lines:
         display.print_line(line)
-    if not cluster.confirm(yes=yes, dry_run=dry_run):
+    if not cluster.confirm(reporter):
         return
     switch_access(cluster, access)
     stored_options = access.switched_options
@@ -112,14 +113,14 @@ def run_restart(cluster: LiveCluster, values: Mapping[str, str], *, no_password:
     _check_result(cluster, list(children.values()), requested)
 
 
-def _change_logins(cluster: LiveCluster, access: AccessPlan, *, yes: bool, dry_run: bool) -> None:
+def _change_logins(cluster: LiveCluster, access: AccessPlan, reporter: Reporter) -> None:
     """Switch the running nodes of `cluster` to the logins of `access`, and close the connections that those revoke."""
     with cluster.connect() as remote:
         wait_for_migrations(remote)
         wait_until_healthy(remote)
     for line in (*access.lines, "No node restarts. The connections that have used a revoked login are closed."):
         display.print_line(line)
-    if not cluster.confirm(yes=yes, dry_run=dry_run):
+    if not cluster.confirm(reporter):
         return
     switch_access(cluster, access)
     closed = format_count(close_revoked_connections(cluster), "connection")

@@ -15,7 +15,7 @@ from hashslot.admin.moves.slot_mover import MoveOptions
 from hashslot.admin.remote.connection import AdminError, NodeUnreachable
 from hashslot.admin.remote.memory_usage import predict_overflows
 from hashslot.admin.remote.remote_cluster import RemoteCluster, query_node
-from hashslot.admin.reporter import Reporter, TerminalReporter
+from hashslot.admin.reporter import Reporter
 from hashslot.changes.live_cluster import LiveCluster, get_host_port, wait_until_healthy, warn_of_refused_writes
 from hashslot.changes.node_settings import copy_runtime_changes
 from hashslot.changes.scale_plan import ScalePlan, Shard, plan_even_slots, plan_scale
@@ -36,7 +36,7 @@ _RELEASE_TIMEOUT_S = 3.0
 
 
 def run_scale(
-    cluster: LiveCluster, shards: int | None, replicas: int | None, move_options: MoveOptions, reporter: TerminalReporter
+    cluster: LiveCluster, shards: int | None, replicas: int | None, move_options: MoveOptions, reporter: Reporter
 ) -> None:
     """Give `cluster` the number of `shards` and of `replicas` per shard. None keeps that number.
 
@@ -45,9 +45,7 @@ def run_scale(
     Raises: LaunchError or AdminError if the size is impossible, the cluster is not healthy, or a step fails.
     """
     setup = cluster.setup
-    if not cluster.start_missing_nodes(yes=reporter.yes, dry_run=reporter.dry_run) or not _close_open_slots(
-        cluster, reporter
-    ):
+    if not cluster.start_missing_nodes(reporter) or not _close_open_slots(cluster, reporter):
         return
     with cluster.connect() as remote:
         resizing.wait_for_migrations(remote)
@@ -67,7 +65,7 @@ def run_scale(
         moves_slots = shards is not None and _report_slot_plan(remote, plan, move_options, reporter)
         if lines or moves_slots:
             _warn_of_size(shard_count, replica_count, reporter)
-            if not cluster.confirm(yes=reporter.yes, dry_run=reporter.dry_run):
+            if not cluster.confirm(reporter):
                 return
         elif reporter.dry_run:
             reporter.report("Nothing needs to change.")

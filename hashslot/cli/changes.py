@@ -74,6 +74,7 @@ def restart(settings: tuple[tuple[str, str], ...], no_password: bool, yes: bool,
       hashslot restart
       hashslot restart --setting maxmemory=1gb --setting maxmemory-policy=allkeys-lru
     """
+    from hashslot.admin.reporter import TerminalReporter
     from hashslot.changes.restart import run_restart
     from hashslot.local.launching.node_options import collect_settings
     from hashslot.local.launching.suggestions import find_nearest_option
@@ -84,7 +85,7 @@ def restart(settings: tuple[tuple[str, str], ...], no_password: bool, yes: bool,
             nearest = find_nearest_option(name, ())
             raise click.UsageError(f"There is no setting {name}" + (f". Did you mean {nearest}?" if nearest else "."))
     with _change_cluster("restart", selection) as cluster:
-        run_restart(cluster, collect_settings(settings), no_password=no_password, yes=yes, dry_run=dry_run)
+        run_restart(cluster, collect_settings(settings), TerminalReporter(yes, dry_run), no_password=no_password)
 
 
 @contextmanager

@@ -6,6 +6,7 @@ Runs with `turns` therefore have their clusters at the same time, and get the lo
 
 import asyncio
 import gc
+import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AsyncExitStack, closing, contextmanager
@@ -38,6 +39,8 @@ from hashslot.node.base.cpu_affinity import count_usable_cpus
 from hashslot.simulation.values import ScenarioError
 from hashslot.verify.history import Operation
 
+_SWITCH_INTERVAL_S = 0.000_05
+"""How long the thread of an operation, such as a move of slots, may keep the load waiting. The default is 5 ms."""
 _DRAIN_TIMEOUTS = 1.25
 _MIN_DRAIN_S = 0.3
 """The load continues after the measured span until the span's last requests have ended, within these limits."""
@@ -98,6 +101,8 @@ async def _perform_run(
             if gc.isenabled():  # A collection would stall the load, and show as latency.
                 gc.disable()
                 exit_stack.callback(gc.enable)
+            exit_stack.callback(sys.setswitchinterval, sys.getswitchinterval())
+            sys.setswitchinterval(_SWITCH_INTERVAL_S)
             with closing(_RunMeasurement(lab, cluster, plan, throttle, show)) as measurement:
                 return await measurement.run(machine, is_recorded=recording is not None)
     except (ActionError, NotStarted, ClusterNotFoundError, NoReplyError, NodeReplyError, OSError) as error:
