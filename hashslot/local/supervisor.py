@@ -227,9 +227,13 @@ class NodeSupervisor:
     def serve(self, execute: Callable[[Message], Message]) -> None:
         """Have `execute` carry out the requests, and print the nodes' exits, until none is left or a stop is requested."""
         while self.has_live_nodes() and not self.should_stop:
-            for line in (*self._continue_restarts(), *self.poll_nodes()):
-                _print_line(line)
+            self._check_nodes()
             self.wait(_POLL_INTERVAL_S, execute)
+
+    def _check_nodes(self) -> None:
+        """Notice the nodes that have exited, restart those that should be, and print both."""
+        for line in (*self._continue_restarts(), *self.poll_nodes()):
+            _print_line(line)
 
     def wait(self, timeout_s: float, execute: Callable[[Message], Message]) -> None:
         """Wait between two checks of the nodes: for `timeout_s`, or until `execute` has carried out a request."""
@@ -240,6 +244,7 @@ class NodeSupervisor:
 
     def execute_aloud(self, request: Message) -> Message:
         """Carry out `request`, print what that has changed, and return the reply."""
+        self._check_nodes()  # The client may know of an exit since the last check.
         if notice := self.execute(request):
             _print_line(notice)
         return self.describe_processes()

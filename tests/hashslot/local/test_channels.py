@@ -14,6 +14,7 @@ from hashslot.local.errors import LauncherExited, LaunchError
 from hashslot.local.remote_control.launcher_client import LauncherClient
 from hashslot.local.remote_control.messages import LauncherCommand, LauncherReply
 from hashslot.local.supervisor import NodeSupervisor, SupervisedProcess, answer_request
+from tests.support.processes.polling import until
 
 pytestmark = [pytest.mark.real, pytest.mark.skipif(os.name != "posix", reason="needs Unix sockets")]
 
@@ -41,6 +42,14 @@ def ask(supervisor, directory, request):
 
 def test_client_reaches_the_launcher_by_its_directory(supervisor, directory):
     assert ask(supervisor, directory, LauncherCommand("status")) == LauncherReply(os.getpid(), {"h:1": 0})
+
+
+def test_reply_knows_of_an_exit_since_the_last_check(supervisor, directory):
+    (node,) = supervisor.nodes
+    node.spawn((["true"], {}))
+    until(lambda: node.poll() is not None, "exited")
+    assert ask(supervisor, directory, LauncherCommand("status")).pids == {"h:1": 0}
+    node.process.stdin.close()
 
 
 def test_program_that_cannot_start_is_reported_with_its_cause(supervisor, directory):

@@ -388,7 +388,7 @@ def test_nodes_that_were_not_forked_exit_with_their_launcher(tmp_path: Path) -> 
     program, environment = [sys.executable, "-c", WITHOUT_FORK], {**os.environ, "TMPDIR": str(tmp_path)}
     with subprocess.Popen(program, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=environment) as launcher:
         assert launcher.stdin is not None and launcher.stdout is not None
-        launcher.stdin.write('{"nodes": 1}\n')
+        launcher.stdin.write('{"do": "launch", "plan": {"nodes": 1}}\n')
         launcher.stdin.flush()
         (node,) = json.loads(launcher.stdout.readline())["nodes"]
         assert is_alive(node["pid"])
