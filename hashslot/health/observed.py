@@ -239,8 +239,11 @@ class ObservedNode(Struct, frozen=True):
     """Whether it keeps the files of data that a full sync has replaced."""
     has_lost_writes_set_aside: bool = False
     """Whether those have writes that its shard lacks, and may have acknowledged. `discarded.py` reports that."""
+    has_no_discarded_sets: bool = False
+    """Whether INFO confirms that it keeps no discarded keys."""
     short_undo_window_s: int | None = None
     """How far its retained AOFs reach back, if it has had to delete some early."""
+    has_aof: bool = False
     has_aof_error: bool = False
     """Whether its last write to the append-only file has failed."""
     has_snapshot_error: bool = False
@@ -428,7 +431,9 @@ def observe_node(host: HostPort, replies: Sequence[Any]) -> ObservedNode:
         is_directory_deleted=fields.get("dir_deleted") == "1",
         has_files_set_aside=fields.get("cluster_files_set_aside") == "1",
         has_lost_writes_set_aside=fields.get("cluster_lost_writes_set_aside") == "1",
+        has_no_discarded_sets=fields.get("cluster_discarded_sets") == "0",
         short_undo_window_s=count("cluster_undo_window_seconds") if is_undo_window_short else None,
+        has_aof=fields.get("aof_enabled") == "1",
         has_aof_error=fields.get("aof_enabled") == "1" and fields.get("aof_last_write_status") == "err",
         has_snapshot_error=fields.get("rdb_last_bgsave_status") == "err",
         assigned_slots=count("cluster_slots_assigned", SLOT_COUNT),

@@ -7,8 +7,6 @@ import msgspec
 
 from hashslot.admin.remote.connection import AdminError, ErrorReply, NodeUnreachable
 from hashslot.admin.remote.remote_cluster import RemoteCluster
-from hashslot.client.replies import parse_info_fields
-from hashslot.gossip.ids import NodeId
 from hashslot.health.discarded import DiscardedListing, StoredSet, parse_sets, sort_for_restore
 
 
@@ -36,14 +34,6 @@ def list_sets(cluster: RemoteCluster) -> DiscardedListing:
             except msgspec.DecodeError as error:
                 unlisted[node] = f"its list needs a newer version of this tool ({error})"
     return DiscardedListing(sort_for_restore(sets), unlisted)
-
-
-def has_no_sets(cluster: RemoteCluster, node: NodeId) -> bool:
-    """Return whether INFO confirms that `node` keeps no discarded keys.
-
-    Raises: AdminError if the request fails.
-    """
-    return parse_info_fields(cluster.execute(node, "INFO", "cluster")).get("cluster_discarded_sets") == "0"
 
 
 def select_sets(listing: DiscardedListing, names: Sequence[str]) -> list[StoredSet]:

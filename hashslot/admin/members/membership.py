@@ -4,10 +4,10 @@ from collections.abc import Collection, Sequence
 from contextlib import suppress
 from functools import partial
 
-from hashslot.admin.discarded.discarded_sets import has_no_sets, list_sets
+from hashslot.admin.discarded.discarded_sets import list_sets
 from hashslot.admin.members.synchronous import fetch_needed_settings
 from hashslot.admin.remote.connection import AdminConnection, AdminError, ErrorReply, NodeUnreachable
-from hashslot.admin.remote.remote_cluster import SETTLE_TIMEOUT_S, RemoteCluster, query_node, reply_to_dict
+from hashslot.admin.remote.remote_cluster import SETTLE_TIMEOUT_S, RemoteCluster, fetch_state, query_node, reply_to_dict
 from hashslot.admin.remote.results import require_working
 from hashslot.client.replies import UNEXPECTED_PASSWORD
 from hashslot.formats.host_port import HostPort
@@ -337,7 +337,10 @@ def _require_no_last_copy(cluster: RemoteCluster, member: ObservedNode) -> None:
             f"{member.name} keeps discarded keys, which may exist nowhere else ({', '.join(names)}): "
             "see `list-discarded`, bring them back with `restore-discarded`, then run `dismiss-discarded`"
         )
-    if listing.unlisted.get(member.id, "").startswith("NOPERM") and has_no_sets(cluster, member.id):
+    if (
+        listing.unlisted.get(member.id, "").startswith("NOPERM")
+        and fetch_state(cluster.connection_to(member.id)).has_no_discarded_sets
+    ):
         return
     if member.id in listing.unlisted:
         raise AdminError(

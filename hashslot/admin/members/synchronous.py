@@ -5,9 +5,8 @@ INFO shows the mode and the AOF. The other settings are compared only if the use
 
 from collections.abc import Mapping, Sequence
 
-from hashslot.admin.remote.connection import AdminError, ErrorReply
-from hashslot.admin.remote.remote_cluster import RemoteCluster, reply_to_dict
-from hashslot.client.replies import parse_info_fields
+from hashslot.admin.remote.connection import AdminError
+from hashslot.admin.remote.remote_cluster import RemoteCluster, fetch_settings, fetch_state
 from hashslot.cluster.synchronous.replica_lag import MAX_JOINING_LAG_MS
 from hashslot.health.observed import ObservedCluster, ObservedNode
 from hashslot.placement.durability import (
@@ -24,19 +23,12 @@ from hashslot.placement.moves import Move
 def fetch_durability(cluster: RemoteCluster, node: ObservedNode) -> NodeDurability:
     """Ask `node` how it protects writes. Raises: NodeUnreachable if it does not answer."""
     connection = cluster.connection_to_address(node.host)
-    fields: dict[str, str] = {}
-    for reply in connection.execute_many([("INFO", "replication"), ("INFO", "persistence")]):
-        if not isinstance(reply, ErrorReply):
-            fields |= parse_info_fields(reply)
-    settings = {}
-    if fields:
-        settings["sync-eligible"] = "yes" if "sync_state" in fields else "no"
-        settings["appendonly"] = "yes" if fields.get("aof_enabled") == "1" else "no"
-    if not node.may_hold_replies:
-        for reply in connection.execute_many(("CONFIG", "GET", name) for name in DURABILITY_SETTINGS):
-            if not isinstance(reply, ErrorReply):
-                settings |= reply_to_dict(reply)
-    return NodeDurability(settings, fields.get("sync_state", "off"), tuple(fields.get("sync_replica_ids", "").split()))
+    state, settings = fetch_state(connection), {}
+    if state.pid or state.run_id:  # It has answered INFO.
+        settings = {"sync-eligible": "yes" if state.sync_mode else "no", "appendonly": "yes" if state.has_aof else "no"}
+    if not state.may_hold_replies:
+        settings |= fetch_settings(connection, DURABILITY_SETTINGS)
+    return NodeDurability(settings, state.sync_mode or "off", state.sync_replica_ids)
 
 
 def fetch_needed_settings(cluster: RemoteCluster, primary: ObservedNode | None = None) -> dict[str, str]:

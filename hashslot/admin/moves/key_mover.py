@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from enum import Enum
 
 from hashslot.admin.remote.connection import AdminConnection, AdminError, CommandArg, ErrorReply, raise_first_error
-from hashslot.admin.remote.remote_cluster import RemoteCluster, reply_to_dict
+from hashslot.admin.remote.remote_cluster import RemoteCluster, fetch_settings
 from hashslot.admin.restoring.payloads import is_payload_rejection
 from hashslot.admin.restoring.tally import quote_key
 from hashslot.cluster.slots import key_slot
@@ -134,8 +134,7 @@ class KeyMover:
 
     def _fetch_setting(self, node: NodeId, name: str) -> str:
         """Return the value of the setting `name` on `node`, or "" if that lacks it or refuses CONFIG GET."""
-        (reply,) = self.connection_to(node).execute_many([("CONFIG", "GET", name)])
-        return "" if isinstance(reply, ErrorReply) else reply_to_dict(reply).get(name, "")
+        return fetch_settings(self.connection_to(node), [name]).get(name, "")
 
     def _build_migrate_command(
         self, source: NodeId, target: NodeId, keys: Sequence[bytes], database: int

@@ -128,8 +128,8 @@ def find_unsettled_slots(observed: ObservedCluster) -> str:
     for member in (observed.members[node] for node, slots in observed.slots.items() if slots):
         if not member.is_reachable:
             return f"{member.name} owns slots, but does not answer ({member.error})"
-        if member.state != "ok":
-            return f"{member.name} owns slots, but its cluster_state is {member.state or 'unknown'}"
+        if not member.is_serving:
+            return f"{member.name} owns slots, but does not serve them ({member.phase})"
     return next((problem.text for problem in find_problems(observed) if problem.kind in _OWNERSHIP_PROBLEMS), "")
 
 

@@ -64,39 +64,43 @@ def reply_to_dict(reply: Any) -> dict[str, str]:
     return {reply_to_text(name): reply_to_text(value) for name, value in pairs}
 
 
+def fetch_state(connection: AdminConnection) -> ObservedNode:
+    """Return as much of its state as the server behind `connection` reveals. Raises: NodeUnreachable."""
+    replies = connection.execute_many(OBSERVATION_REQUESTS)
+    replies = [NodeReplyError(reply.text) if isinstance(reply, ErrorReply) else reply for reply in replies]
+    return observe_node(connection.host, replies)
+
+
+def fetch_settings(connection: AdminConnection, names: Iterable[str]) -> dict[str, str]:
+    """Return the settings that match `names`, as far as the server has and reveals them. Raises: NodeUnreachable."""
+    settings: dict[str, str] = {}
+    for reply in connection.execute_many(("CONFIG", "GET", name) for name in names):  # Before Redis 7, it takes only one.
+        if not isinstance(reply, ErrorReply):
+            settings |= reply_to_dict(reply)
+    return settings
+
+
 def query_node(connection: AdminConnection) -> ObservedNode:
-    """Query the node behind `connection` for its own state and its view of the cluster.
+    """Return the state of the node behind `connection`, completed with what only its settings show.
 
     Raises: NodeUnreachable if it does not answer or is not a cluster node.
     """
-    replies = connection.execute_many(OBSERVATION_REQUESTS)
-    replies = [NodeReplyError(reply.text) if isinstance(reply, ErrorReply) else reply for reply in replies]
-    member = observe_node(connection.host, replies)
+    member = fetch_state(connection)
     if not member.is_clustered:
         raise NodeUnreachable(connection.host, member.error)
     if member.may_hold_replies:
         return replace(member, keys=None)
     if member.entry.slots and may_hide_write_error(member):
-        member = replace(member, write_error=infer_write_error(member, _fetch_write_settings(connection)))
+        member = replace(member, write_error=infer_write_error(member, fetch_settings(connection, WRITE_SETTINGS)))
     if member.keys is None:
         member = replace(member, keys=_count_keys(connection))
-    (settings,) = connection.execute_many([("CONFIG", "GET", ANNOUNCE_SETTINGS)])
-    announced = reply_to_dict(settings) if isinstance(settings, list) else {}
+    announced = fetch_settings(connection, [ANNOUNCE_SETTINGS])
     return replace(
         member,
         keys=None if member.is_loading else member.keys,
         nodename=announced.get("cluster-announce-human-nodename", ""),
         internal_address=find_internal_address(connection, member.entry, announced),
     )
-
-
-def _fetch_write_settings(connection: AdminConnection) -> dict[str, str]:
-    """Return those of `WRITE_SETTINGS` that the node has and reveals, with their values."""
-    settings: dict[str, str] = {}
-    for reply in connection.execute_many(("CONFIG", "GET", name) for name in WRITE_SETTINGS):
-        if not isinstance(reply, ErrorReply):
-            settings |= reply_to_dict(reply)
-    return settings
 
 
 def _count_keys(connection: AdminConnection) -> int | None:
@@ -353,13 +357,15 @@ class RemoteCluster:
     ) -> None:
         """Refresh repeatedly until `condition` is true of the observed cluster.
 
-        Raises: AdminError that mentions `description` after `timeout_s` seconds in which `is_progressing` was never true.
+        Raises: AdminError that mentions `description` after `timeout_s` seconds without progress. A node that loads its
+            data is progress, and so is whatever `is_progressing` finds.
         """
         deadline = Deadline(timeout_s)
         for _ in poll(deadline, _POLL_S):
             if condition(self.refresh()):
                 return
-            if is_progressing is not None and is_progressing(self.observed):
+            is_loading = any(member.is_loading for member in self.observed.reachable_nodes)
+            if is_loading or (is_progressing is not None and is_progressing(self.observed)):
                 deadline.extend()
         raise AdminError(
             f"timed out after {timeout_s:g} s waiting for {description}: see `hashslot cluster check {self.seed}`"

@@ -86,7 +86,7 @@ def test_what_needs_a_new_cluster_is_refused_before_any_write(staging, line, mes
 
 
 def test_wrong_login_and_missing_cluster_are_named(staging):
-    assert "NOAUTH" in invoke(f"steady cluster={staging.address}").output
+    assert "requires a password" in invoke(f"steady cluster={staging.address}").output
     assert "Check the address" in invoke(f"steady cluster=127.0.0.1:{free_port()}").output
 
 

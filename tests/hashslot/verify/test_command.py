@@ -91,9 +91,9 @@ def test_run_ends_without_waiting_for_the_next_operation_of_a_slow_client():
 
 def test_server_that_acknowledges_no_write_is_an_error_not_a_pass(tmp_path):
     with start("hashslot", tmp_path) as server:
-        server.client.config_set("requirepass", "secret")
+        server.client.config_set("min-replicas-to-write", 1)
         status, output, errors = finish(launch(f"127.0.0.1:{server.port}", "--duration", 1))
-    assert (status, output) == (2, "") and "No write was acknowledged: NOAUTH" in errors
+    assert (status, output) == (2, "") and "No write was acknowledged: NOREPLICAS" in errors
 
 
 @pytest.mark.parametrize(
