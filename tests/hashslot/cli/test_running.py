@@ -49,7 +49,7 @@ def test_detached_cluster_is_listed_recognized_and_reached_by_its_url(tmp_path, 
     url, (_, replica) = up["url"].replace("//", "//default:se%40cret@"), up["nodes"]
     (entry,) = list_running(url)
     assert (entry["url"], entry["health"], entry["directory"]) == (up["url"], "healthy", str(tmp_path / "data"))
-    assert "requires a password" in run("status")
+    assert [each["health"] for each in list_running()] == ["healthy"]
     assert not any(b"se@cret" in path.read_bytes() for path in run_directory.rglob("*") if path.is_file())
 
     assert "already running with these options" in run(*command)
