@@ -4,8 +4,6 @@ The native engine calls this record for each batch of writes, so it is also comp
 It never withholds a reply: as soon as a replica is late, the writes go back to the state machine.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Protocol
 

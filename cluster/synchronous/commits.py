@@ -3,8 +3,6 @@
 The native engine calls this for each batch of writes, so it is also compiled (`node/native/compiled_modules.py`).
 """
 
-from __future__ import annotations
-
 from hashslot.cluster.synchronous.sync_state import MAX_OFFSET, Membership, SyncState
 
 _IN_SYNC = Membership.IN_SYNC

@@ -6,8 +6,6 @@ and the event loop waits for that thread only briefly. The native engine needs n
 space (`prepared_space.py`), which the kernel runs in the background and which needs no fsync.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import select

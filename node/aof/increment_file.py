@@ -4,8 +4,6 @@ Each write is a batch with a checksum (`batches.py`). A byte of the file only ev
 whichever sectors a power loss keeps, no mixture of two writes can pass for a batch.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable, Iterator

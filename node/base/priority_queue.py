@@ -1,7 +1,5 @@
 """A priority queue from which any item can be removed, for timeouts and other waits that usually end early."""
 
-from __future__ import annotations
-
 from heapq import heapify, heappop, heappush
 
 _STALE_MIN = 32

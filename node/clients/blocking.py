@@ -11,8 +11,6 @@ client cannot block, so `ctx.block` returns the timeout reply at once. Redis 7.2
 The requests on a key are queued by what they wait for, so that a change costs nothing for those that it cannot serve.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict, deque
 from collections.abc import Callable, Sequence
 from functools import partial

@@ -3,8 +3,6 @@
 The handler returns a `Deferred`, and the connection keeps all later replies in order after it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

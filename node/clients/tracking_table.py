@@ -4,8 +4,6 @@
 which clients follow which prefixes, and collects changes until they are sent. Clients are identified by ID.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Collection, Iterable
 from typing import Protocol

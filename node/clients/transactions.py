@@ -3,8 +3,6 @@
 Defined at https://redis.io/docs/interact/transactions/ and in Redis's `multi.c`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from hashslot.node.keyspace.database import Database

@@ -4,8 +4,6 @@ All handlers parse their numbers and options here, so that each rule has one err
 `getLongLongFromObjectOrReply` and related functions in Redis's `object.c`, and the command reference.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 

@@ -3,8 +3,6 @@
 A large collection is returned page by page. A small one is returned whole, as in Redis.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from hashslot.node.commands.arguments import OptionReader, parse_scan_count

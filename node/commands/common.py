@@ -1,7 +1,5 @@
 """Helpers shared by several key and server commands. Argument parsing is in `arguments.py`."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import TYPE_CHECKING
 

@@ -4,8 +4,6 @@ The native form keeps all elements in one block of memory, so an element that on
 object. A buffer is a copy: later changes of the value do not affect it.
 """
 
-from __future__ import annotations
-
 from array import array
 from math import nan
 from sys import float_info

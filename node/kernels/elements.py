@@ -5,8 +5,6 @@ Within an element, the bytes 0 and 1 are escaped, in a way that keeps the bytewi
 A kernel relies on its caller that the positions and elements that it is asked for exist.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left
 from operator import and_, or_, xor

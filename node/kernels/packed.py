@@ -1,7 +1,5 @@
 """Kernels on the packed forms of small collections: one `bytes` object, in which a delimiter byte separates the strings."""
 
-from __future__ import annotations
-
 
 def find_byte(data: bytes, byte: int, start: int) -> int:
     """Return the first position of `byte` in `data` from `start` on, or -1."""

@@ -1,7 +1,5 @@
 """Kernels that convert between one string and a number, or examine one string."""
 
-from __future__ import annotations
-
 from hashslot.node.text import numbers
 from hashslot.node.text.glob import compile_glob
 

@@ -4,8 +4,6 @@
 The order is by score and then bytewise. A range of ranks excludes `stop`, and `0 <= start <= stop <= count` must hold.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left, bisect_right
 from struct import Struct

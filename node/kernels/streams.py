@@ -4,8 +4,6 @@
 `items` are alternating fields and values. An ID must be from 0 to 2^128 - 1, and an index must be that of an entry.
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_right
 from struct import Struct

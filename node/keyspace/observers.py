@@ -1,7 +1,5 @@
 """The subsystems that are notified when keys change. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Protocol

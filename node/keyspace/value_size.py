@@ -4,8 +4,6 @@ The estimate follows containers and the attributes of classes with `__slots__`, 
 here. It serves MEMORY USAGE, and the Python engine's memory accounting (`size_ledger.py`).
 """
 
-from __future__ import annotations
-
 import gc
 from array import array
 from collections import deque

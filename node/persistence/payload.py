@@ -6,8 +6,6 @@ encoding needs. A value with a newer encoding can be written in an older one for
 only its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 
 from msgspec.structs import replace

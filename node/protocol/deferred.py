@@ -1,7 +1,5 @@
 """A reply that is not ready when its command returns, as for BLPOP or WAIT. Hot path."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hashslot.node.protocol.output_labels import Reveals

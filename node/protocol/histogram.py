@@ -4,8 +4,6 @@ Durations below 64 ns have one bucket each. Above that, every power of two has 3
 3%.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The replication backlog: the newest bytes of the stream, so that a reconnecting replica gets only what it missed."""
 
-from __future__ import annotations
-
 from hashslot.node.native.shared_fields import BacklogFields
 
 

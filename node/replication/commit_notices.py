@@ -8,8 +8,6 @@ If a read has to wait for that one, the replica asks for *prompt* notices, one a
 bus carry the offset too, so no notice is ever necessary.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from hashslot.cluster.synchronous.commits import record_notice

@@ -11,8 +11,6 @@ these must be sent outside transactions while it is connected (`split_skippable_
 producer state of streams.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from enum import IntEnum
 from functools import lru_cache

@@ -6,8 +6,6 @@ to report itself here, and the stream is parsed only if a read meets an uncommit
 as a write to every slot, as do the commands without keys, such as FLUSHALL.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from hashslot.cluster.slots import key_slot

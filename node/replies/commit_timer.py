@@ -5,8 +5,6 @@ replicas work at the same time, so the *disk* part lasts until this node's AOF h
 rest. The two add up to the total.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hashslot.node.protocol.histogram import LatencyHistogram

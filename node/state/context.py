@@ -12,8 +12,6 @@ The native engine binds it too, and lets the handler begin on the fast path (`na
 path when it uses `ctx.node`, which is always correct but costs a few microseconds. The other attributes do not.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar

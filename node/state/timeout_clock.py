@@ -1,7 +1,5 @@
 """The clock of clients' timeouts. It is compiled, because the native engine reads it whenever it blocks a client."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 

@@ -1,7 +1,5 @@
 """Find the prefixes and glob patterns that concern a key or channel, without trying each of them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hashslot.node.text.glob import split_literals

@@ -1,7 +1,5 @@
 """The expiry times of the fields of a hash."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from itertools import groupby, islice
 from operator import itemgetter

@@ -8,8 +8,6 @@ in UTF-8, and are escaped in strings that contain them.
 A larger hash is a table (`field_tables.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import chain
 from typing import Protocol, TypeAlias

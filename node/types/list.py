@@ -9,8 +9,6 @@ Block boundaries and the conversions between listpack and quicklist follow Redis
 OBJECT ENCODING and the bytes of DUMP are the same as in Redis.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterator
 from itertools import accumulate, chain

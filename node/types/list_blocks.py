@@ -4,8 +4,6 @@ A block is packed into one bytes object (`kernels/elements.py`), in which an ele
 40. Only a block with a long element is a Python list. The size rules are those of Redis's `quicklist.c`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from sys import getsizeof
 from typing import Protocol

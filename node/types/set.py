@@ -9,8 +9,6 @@ The packed form makes a small set as small as in Redis (a Python object per memb
 a membership test is a single substring search in C. Conversions follow Redis 7.2's `t_set.c`.
 """
 
-from __future__ import annotations
-
 from array import array
 from itertools import islice
 from typing import Any, Protocol, TypeAlias

@@ -4,8 +4,6 @@ The inputs are read in pages and searched in place, so an operation costs what i
 needs memory only for its result. Scores are combined in the same order as in Redis, because that affects their rounding.
 """
 
-from __future__ import annotations
-
 from array import array
 from math import nan
 from operator import attrgetter

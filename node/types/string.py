@@ -3,8 +3,6 @@
 These correspond to Redis's encodings: embstr or raw, int, and raw.
 """
 
-from __future__ import annotations
-
 from hashslot.node.kernels.scalars import format_int, parse_int
 
 StringValue = bytes | int | bytearray

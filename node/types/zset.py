@@ -5,8 +5,6 @@ members in the same order with a zero byte before, between and after them. Pytho
 and a member lookup is a single substring search (`kernels/scores.py`). A larger set is a `ScoreTable` (`score_tables.py`).
 """
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Mapping
 from typing import Any, Protocol

@@ -4,8 +4,6 @@ The overflow mode decides what happens when a value does not fit (https://redis.
 low bits, SAT stores the nearest value that fits, and FAIL changes nothing and replies with nil.
 """
 
-from __future__ import annotations
-
 from hashslot.node.commands.arguments import OptionReader
 from hashslot.node.commands.bitmaps.commands import get_or_create_bitmap, lookup_bitmap, parse_bit_offset
 from hashslot.node.commands.bitmaps.field_types import FIELD_TYPES

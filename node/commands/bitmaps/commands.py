@@ -4,8 +4,6 @@ Bit 0 is the most significant bit of the first byte. Bits past the end of a stri
 `bitfields.py`, and BITOP in `bitwise.py`.
 """
 
-from __future__ import annotations
-
 from hashslot.node.base.version import only_in_valkey
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.kernels.elements import count_bits, read_bits, skip_byte, write_bits

@@ -3,8 +3,6 @@
 See also `expiry.py` (EXPIRE, TTL), `listing.py` (KEYS, SCAN), `transfer.py` (COPY, MOVE, DUMP, RESTORE) and `objects.py`.
 """
 
-from __future__ import annotations
-
 from hashslot.node.commands.common import store_value
 from hashslot.node.commands.time_series.rules import check_rule_keys, rename_series
 from hashslot.node.protocol import errors

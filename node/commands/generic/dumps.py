@@ -1,7 +1,5 @@
 """DUMP and RESTORE, which transfer a key between servers."""
 
-from __future__ import annotations
-
 from hashslot.node.binary.errors import PayloadError
 from hashslot.node.binary.primitives import MAX_STRING
 from hashslot.node.commands.arguments import OptionReader, parse_integer

@@ -1,7 +1,5 @@
 """EXPIRE, TTL and related commands. Expiry times are stored and propagated as absolute Unix times in milliseconds."""
 
-from __future__ import annotations
-
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.common import get_expiry_delete_command
 from hashslot.node.kernels.scalars import to_upper

@@ -1,7 +1,5 @@
 """The commands that list keys: KEYS, SCAN and RANDOMKEY."""
 
-from __future__ import annotations
-
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.node.commands.arguments import OptionReader, parse_scan_count, parse_scan_cursor
 from hashslot.node.protocol import errors

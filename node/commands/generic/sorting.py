@@ -4,8 +4,6 @@ As in Redis 7.4 and later, cluster mode accepts a BY or GET pattern only if it h
 puts all its keys in the slot of the sorted key.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from hashslot.cluster.slots import key_slot

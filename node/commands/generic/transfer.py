@@ -1,7 +1,5 @@
 """COPY and MOVE, which transfer a key within a server, and RESTORE-CHUNK, which receives one from another in parts."""
 
-from __future__ import annotations
-
 from hashslot.node.base.version import NOT_IN_REDIS
 from hashslot.node.binary.errors import PayloadError
 from hashslot.node.commands.arguments import OptionReader, parse_int32, parse_integer

@@ -4,8 +4,6 @@ A geospatial index is a sorted set whose scores are 52-bit geohashes. The search
 is in `node/types/geohash.py`.
 """
 
-from __future__ import annotations
-
 from hashslot.node.commands.arguments import OptionReader
 from hashslot.node.commands.sorted_sets.commands import execute_zadd
 from hashslot.node.commands.sorted_sets.common import lookup_for_read, parse_score

@@ -1,7 +1,5 @@
 """Geospatial searches: GEOSEARCH, GEOSEARCHSTORE and the deprecated GEORADIUS commands."""
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Iterable
 from typing import Any

@@ -1,7 +1,5 @@
 """Hash commands (https://redis.io/docs/data-types/hashes/). See also `field_expiry.py` and `sampling.py`."""
 
-from __future__ import annotations
-
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.commands.hashes.lookup import (
     get_or_create_hash,

@@ -5,8 +5,6 @@ delete them. Changes are propagated as HPEXPIREAT, HPERSIST and HDEL. Where Valk
 HSETEX NX), we follow Redis.
 """
 
-from __future__ import annotations
-
 from hashslot.node.base.version import only_in_valkey
 from hashslot.node.commands.arguments import OptionReader, parse_integer
 from hashslot.node.commands.hashes.lookup import is_hidden, lookup_hash_for_write, read_hash

@@ -4,8 +4,6 @@ The node deletes expired fields in the background. They are still there when a c
 while writes are paused, or if more have expired than one iteration deletes.
 """
 
-from __future__ import annotations
-
 from hashslot.node.protocol.registry import Args
 from hashslot.node.state.context import Context
 from hashslot.node.types.hash import Hash, create_hash

@@ -1,7 +1,5 @@
 """HRANDFIELD and HSCAN, which return some of the fields of a hash."""
 
-from __future__ import annotations
-
 from hashslot.node.base.version import Releases
 from hashslot.node.commands.arguments import parse_integer_between, parse_scan_cursor
 from hashslot.node.commands.collection_scan import CollectionScan

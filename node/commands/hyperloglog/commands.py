@@ -1,7 +1,5 @@
 """HyperLogLog commands (https://redis.io/docs/data-types/probabilistic/hyperloglogs/)."""
 
-from __future__ import annotations
-
 from hashslot.node.native.choice import prefer_native
 from hashslot.node.protocol.errors import WRONG_TYPE, CommandError
 from hashslot.node.protocol.registry import KEY_INSERT, Args, CommandGroup, Flag, KeySpec

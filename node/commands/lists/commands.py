@@ -5,8 +5,6 @@ A blocking handler that finds no element returns `ctx.block(...)` and is run aga
 in `searches.py` and `moves.py`.
 """
 
-from __future__ import annotations
-
 from hashslot.node.commands.arguments import (
     parse_integer,
     parse_integer_between,

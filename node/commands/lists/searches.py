@@ -1,7 +1,5 @@
 """List commands that search: for an element (LPOS, LINSERT), or for the first non-empty list (LMPOP, BLMPOP)."""
 
-from __future__ import annotations
-
 from hashslot.node.commands.arguments import OptionReader, parse_integer, parse_integer_between, parse_timeout_ms
 from hashslot.node.commands.lists.commands import parse_direction, record_pop
 from hashslot.node.kernels.scalars import parse_int, to_upper

@@ -1,7 +1,5 @@
 """Commands on the members of a set (https://redis.io/docs/data-types/sets/). `operations.py` has those on whole sets."""
 
-from __future__ import annotations
-
 from hashslot.node.commands.arguments import parse_integer_between, parse_non_negative_integer
 from hashslot.node.kernels.buffers import ElementBuffer
 from hashslot.node.native.compiled_modules import Int64

@@ -1,7 +1,5 @@
 """Commands that go through whole sets: intersection, union and difference (`types/set_algebra.py`), and SSCAN."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hashslot.node.commands.arguments import OptionReader, parse_integer, parse_scan_cursor

@@ -4,8 +4,6 @@ A handler that finds no member returns `ctx.block(...)` and is run again when a 
 `node/clients/blocking.py`. Each command is propagated as ZPOPMIN or ZPOPMAX.
 """
 
-from __future__ import annotations
-
 from hashslot.node.commands.arguments import parse_timeout_ms
 from hashslot.node.commands.sorted_sets.common import lookup_for_write, parse_zmpop_arguments, pop_for_zmpop, pop_members
 from hashslot.node.protocol.registry import Args, CommandGroup, Flag, KeySpec

@@ -3,8 +3,6 @@
 Range commands are in `ranges.py`; unions, intersections and differences are in `set_operations.py`.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from hashslot.node.base.version import only_in_valkey

@@ -1,7 +1,5 @@
 """Helpers shared by the sorted set and geo commands: parsing scores and ranges, key lookup and popping."""
 
-from __future__ import annotations
-
 import re
 
 from hashslot.node.commands.arguments import OptionReader, parse_integer

@@ -1,7 +1,5 @@
 """Sorted set commands that read, count, store or remove a range by rank, score or lexicographic order."""
 
-from __future__ import annotations
-
 from hashslot.node.commands.arguments import OptionReader, parse_integer
 from hashslot.node.commands.sorted_sets.common import (
     lookup_for_read,

@@ -1,7 +1,5 @@
 """Union, intersection and difference of sorted sets, returned or stored. Plain sets are accepted as inputs too."""
 
-from __future__ import annotations
-
 from hashslot.node.commands.arguments import OptionReader, parse_integer
 from hashslot.node.commands.sorted_sets.common import KEYS_COUNTED, KEYS_STORE, parse_score, store_result
 from hashslot.node.engine.emulation import get_client_version

@@ -1,7 +1,5 @@
 """XCLAIM and XAUTOCLAIM, which transfer pending entries between consumers, and XNACK, which releases them."""
 
-from __future__ import annotations
-
 from hashslot.node.commands.arguments import OptionReader, parse_integer
 from hashslot.node.commands.streams.common import (
     format_name,

@@ -1,7 +1,5 @@
 """Basic stream commands: XADD, XTRIM, XLEN and the ranges (https://redis.io/docs/data-types/streams/)."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from hashslot.node.commands.arguments import OptionReader, parse_integer

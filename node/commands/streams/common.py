@@ -1,7 +1,5 @@
 """Helpers shared by the stream commands: parsing IDs, encoding entries, looking up groups, and propagation."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from hashslot.node.kernels.streams import format_id, parse_plain_id

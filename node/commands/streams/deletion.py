@@ -5,8 +5,6 @@ are deleted with it (DELREF), or prevent its deletion (ACKED). They are propagat
 replicas support.
 """
 
-from __future__ import annotations
-
 from hashslot.node.commands.arguments import OptionReader, parse_integer
 from hashslot.node.commands.streams.common import lookup_group, parse_stream_id
 from hashslot.node.commands.streams.references import (

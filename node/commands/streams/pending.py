@@ -1,7 +1,5 @@
 """XACK and XPENDING, which remove and list the pending entries of a consumer group."""
 
-from __future__ import annotations
-
 from hashslot.node.commands.arguments import OptionReader
 from hashslot.node.commands.streams.common import (
     lookup_group,

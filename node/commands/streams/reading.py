@@ -1,7 +1,5 @@
 """XREAD and XREADGROUP. With BLOCK, a request that finds nothing is run again whenever one of its streams changes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 

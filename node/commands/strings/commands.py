@@ -1,7 +1,5 @@
 """Commands that get and set whole strings (https://redis.io/docs/data-types/strings/)."""
 
-from __future__ import annotations
-
 from hashslot.node.base.version import Releases
 from hashslot.node.commands.arguments import OptionReader, parse_expiry_ms
 from hashslot.node.kernels.scalars import parse_int

@@ -1,7 +1,5 @@
 """Counter commands, which treat strings as numbers: INCR, DECR and their variants."""
 
-from __future__ import annotations
-
 from hashslot.node.commands.arguments import parse_integer
 from hashslot.node.kernels.scalars import add_decimals, add_int64
 from hashslot.node.protocol.errors import NOT_A_FLOAT, NOT_AN_INTEGER, OVERFLOW, WRONG_TYPE, CommandError

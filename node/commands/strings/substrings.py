@@ -1,7 +1,5 @@
 """Commands that work on parts of strings: STRLEN, APPEND, SETRANGE, GETRANGE and LCS."""
 
-from __future__ import annotations
-
 from hashslot.node.commands.arguments import OptionReader, parse_integer
 from hashslot.node.native.compiled_modules import Int64
 from hashslot.node.protocol.errors import STRING_TOO_LONG, SYNTAX, WRONG_TYPE, CommandError

@@ -1,7 +1,5 @@
 """Consumer groups of a stream: their consumers and pending entries lists."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from heapq import heapify, heappop, heappush
 

@@ -7,8 +7,6 @@ and `last_id` are what XINFO reports, and a group's lag is computed from them.
 A snapshot or a COPY shares the nodes. A stream copies a shared node before it modifies it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import chain, islice
 from sys import getsizeof

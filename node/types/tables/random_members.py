@@ -5,8 +5,6 @@ kept up to date: new keys are appended, removed keys are marked, and the list is
 collection that is never sampled pays only one check per change.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Iterable
 from typing import Any
