@@ -15,7 +15,6 @@ Each step is a MODULE message with a blank header. Redis and Valkey ignore that 
 """
 
 import hmac
-from collections.abc import Iterable
 from enum import IntEnum, IntFlag
 
 from msgspec import Struct
@@ -49,6 +48,8 @@ class Feature(IntFlag):
     SEVERAL_PROOFS = 1
     """ACCEPT may have an HMAC for each key. Otherwise it has one, with a key that the connector has proved."""
     WANTS_USERS = 2
+    REQUIRES_PASSWORD = 4
+    """The connector is at `LoginLevel.PASSWORD`, so every member has reached that."""
 
 
 class LoginLevel(IntEnum):
@@ -66,6 +67,8 @@ class Keys(Struct, frozen=True):
 
     offered: tuple[bytes, ...] = ()
     accepted: frozenset[bytes] = frozenset()
+    declined: frozenset[bytes] = frozenset()
+    """The digests that a lower level would accept. Their proof is noted, but admits no link."""
 
 
 class LinkLogin:
@@ -77,10 +80,10 @@ class LinkLogin:
         self._peer_nonce = b""
         self._is_connector = is_connector
         self._proved_keys: frozenset[bytes] = frozenset()
-        """The accepted keys that the peer has proved in the last attempt."""
+        """The keys that the peer has proved in the last attempt."""
         self.wants_users = False
         """Whether the connector asks for the USERS step, and has not had it."""
-        self._has_several_proofs = is_connector
+        self.peer_features = Feature(0)
         self.tried_keys = Keys()
         """The keys of the last attempt."""
         self.is_supported = False
@@ -97,7 +100,11 @@ class LinkLogin:
         self.tried_keys = keys
         if not self._is_connector:
             return build_step(LoginStep.CHALLENGE, self._nonce)
-        features = Feature.SEVERAL_PROOFS | (Feature.WANTS_USERS if self.wants_users else 0)
+        features = Feature.SEVERAL_PROOFS
+        if self.wants_users:
+            features |= Feature.WANTS_USERS
+        if keys.declined:
+            features |= Feature.REQUIRES_PASSWORD
         return build_step(LoginStep.HELLO, bytes([features]))
 
     def answer(self, message: ModuleMessage, keys: Keys) -> ModuleMessage | None:
@@ -117,9 +124,9 @@ class LinkLogin:
             proofs = [_sign(key, LoginStep.PROOF, self._nonce, self._peer_nonce) for key in keys.offered]
             return build_step(LoginStep.PROOF, b"".join([self._nonce, *proofs]))
         if message.kind == LoginStep.ACCEPT:
-            self._settle(_find_keys(keys.accepted, LoginStep.ACCEPT, self._nonce, self._peer_nonce, message.payload))
+            self._settle(_find_keys(keys, LoginStep.ACCEPT, self._nonce, self._peer_nonce, message.payload), keys)
         elif message.kind == LoginStep.REFUSE:
-            self._settle(frozenset())
+            self._settle(frozenset(), keys)
         else:
             raise CodecError(f"unexpected login step {message.kind}")
         return None
@@ -127,9 +134,8 @@ class LinkLogin:
     def _answer_connector(self, message: ModuleMessage, keys: Keys) -> ModuleMessage:
         """As the acceptor, answer a HELLO, or judge a PROOF."""
         if message.kind == LoginStep.HELLO:
-            features = int.from_bytes(message.payload[:1])
-            self._has_several_proofs = bool(features & Feature.SEVERAL_PROOFS)
-            self.wants_users = bool(features & Feature.WANTS_USERS)
+            self.peer_features = Feature(int.from_bytes(message.payload[:1]))
+            self.wants_users = Feature.WANTS_USERS in self.peer_features
             return self.begin(keys)
         payload = message.payload
         if (
@@ -138,18 +144,18 @@ class LinkLogin:
         ):
             raise CodecError(f"unexpected login step {message.kind}")
         peer_nonce = payload[:NONCE_BYTES]
-        proved = _find_keys(keys.accepted, LoginStep.PROOF, peer_nonce, self._nonce, payload[NONCE_BYTES:])
-        self._settle(proved)
-        if not proved:
+        proved = _find_keys(keys, LoginStep.PROOF, peer_nonce, self._nonce, payload[NONCE_BYTES:])
+        self._settle(proved, keys)
+        if self.is_refused:
             return build_step(LoginStep.REFUSE)
-        own_keys = keys.offered if self._has_several_proofs else [min(proved)]
+        own_keys = keys.offered if Feature.SEVERAL_PROOFS in self.peer_features else [min(proved & keys.accepted)]
         proofs = [_sign(key, LoginStep.ACCEPT, peer_nonce, self._nonce) for key in own_keys]
         return build_step(LoginStep.ACCEPT, b"".join(proofs))
 
-    def _settle(self, proved: frozenset[bytes]) -> None:
-        """End an attempt in which the peer has `proved` these keys."""
+    def _settle(self, proved: frozenset[bytes], keys: Keys) -> None:
+        """End an attempt in which the peer has `proved` some of `keys`."""
         self._proved_keys = proved
-        self.is_refused = not proved
+        self.is_refused = not self.is_valid(keys)
 
 
 def build_step(step: LoginStep, payload: bytes = b"") -> ModuleMessage:
@@ -163,9 +169,9 @@ def _sign(key: bytes, step: LoginStep, connector_nonce: bytes, acceptor_nonce: b
 
 
 def _find_keys(
-    keys: Iterable[bytes], step: LoginStep, connector_nonce: bytes, acceptor_nonce: bytes, payload: bytes
+    keys: Keys, step: LoginStep, connector_nonce: bytes, acceptor_nonce: bytes, payload: bytes
 ) -> frozenset[bytes]:
     """Return those of `keys` whose HMAC is among the first `MAX_OFFERED_KEYS` in `payload`."""
     proofs = [payload[index * _HMAC_BYTES : (index + 1) * _HMAC_BYTES] for index in range(MAX_OFFERED_KEYS)]
-    expected = {key: _sign(key, step, connector_nonce, acceptor_nonce) for key in keys}
+    expected = {key: _sign(key, step, connector_nonce, acceptor_nonce) for key in keys.accepted | keys.declined}
     return frozenset(key for key in expected if any(hmac.compare_digest(expected[key], proof) for proof in proofs))

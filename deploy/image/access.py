@@ -18,7 +18,8 @@ from deploy.image.mounts import has_data
 from deploy.image.variables import NO_PASSWORD, REUSE_PASSWORD, ContainerConfigError, list_set_variables, read_flag
 from hashslot.local.errors import LaunchError
 from hashslot.local.launching.node_options import may_restrict_default_user
-from hashslot.local.spec.options import NO_OPTIONS, USER_PREFIX, NodeOptions
+from hashslot.local.spec.options import NO_OPTIONS, NodeOptions
+from hashslot.node.access.login_changes import USER_PREFIX
 from hashslot.node.base.files import write_atomically
 from hashslot.node.settings.config import Config
 

@@ -19,9 +19,10 @@ from hashslot.local.launching import tls_setup
 from hashslot.local.launching.children import SECRET_FILE
 from hashslot.local.launching.node_options import choose_replication_login, needs_launcher_login
 from hashslot.local.spec.merging import change_options, has_user_file
-from hashslot.local.spec.options import USER_PREFIX, NodeOptions
+from hashslot.local.spec.options import NodeOptions
 from hashslot.local.spec.protection import UP_REMEDIES, Protection, decide_protection, explain_exposure, read_protection
 from hashslot.node.access.launcher_login import CONTROL_USER
+from hashslot.node.access.login_changes import USER_PREFIX
 from hashslot.node.access.user import DEFAULT_USER
 from hashslot.node.settings.config import Config
 from hashslot.node.settings.config_rewrite import quote_user_rules

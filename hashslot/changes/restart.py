@@ -39,10 +39,11 @@ from hashslot.local.launching.children import ChildNode
 from hashslot.local.launching.node_options import format_arguments
 from hashslot.local.spec import kept_cluster
 from hashslot.local.spec.merging import change_options
-from hashslot.local.spec.options import USER_PREFIX, NodeOptions
+from hashslot.local.spec.options import NodeOptions
 from hashslot.local.spec.shared_files import locate_files, refuse_streams
-from hashslot.node.access import login_changes
+from hashslot.node.access.login_changes import SETTINGS, USER_PREFIX
 from hashslot.node.base.version import HASHSLOT_VERSION
+from hashslot.node.runtime.configuration import read_config
 from hashslot.node.settings.config import BY_NAME, describe_ineffective_settings
 from hashslot.node.text.terminal import format_command
 
@@ -76,7 +77,7 @@ def run_restart(cluster: LiveCluster, values: Mapping[str, str], reporter: Repor
         return
     if len(access.nodes) < len(setup.children) or access.is_urgent:
         access = plan_access(cluster, settings, no_password=no_password, dry_run=reporter.dry_run)
-    has_only_logins = all(name in login_changes.SETTINGS or name.startswith(USER_PREFIX) for name in settings.names)
+    has_only_logins = all(name in SETTINGS or name.startswith(USER_PREFIX) for name in settings.names)
     if settings and has_only_logins and all(node.reads_secret for node in access.nodes):
         _change_logins(cluster, access, reporter)
         return
@@ -89,7 +90,7 @@ def run_restart(cluster: LiveCluster, values: Mapping[str, str], reporter: Repor
             dict.fromkeys(change for child in children.values() for change in fetch_changes(setup, remote, child))
         )
         requested = settings.names & BY_NAME.keys()
-        included = cluster.parse_options(settings.only(["include"])).given_names if "include" in settings else ()
+        included = read_config(settings.only(["include"]).share_includes().arguments).given_names
         requested |= setting_changes.list_chosen_indirectly(changes, requested, included, setup.required_storage)
         lines = [*access.lines, *_check_changes(cluster, remote, list(children.values()), changes, requested)]
         needed_replicas = max(get_replica_minimums(setup.settings).values())

@@ -5,6 +5,7 @@ That of `hashslot up` has a socket in the cluster's directory, where any later c
 kind, because those commands do not work there. The minimal supervisor imports this module, so it must import almost nothing.
 """
 
+import errno
 import os
 import select
 import sys
@@ -100,11 +101,14 @@ class SocketChannel:
 
 
 def _remove_socket(path: str) -> None:
-    """Delete the socket at `path`, if possible. If that is a link, also delete the socket's own directory."""
+    """Delete the socket or link at `path`, if possible. A link's socket goes too, unless the original of a copy uses it."""
     if os.path.islink(path):
-        with suppress(OSError):
+        import socket
+
+        with suppress(OSError), socket.socket(socket.AF_UNIX) as probe:
             elsewhere = os.path.dirname(os.readlink(path))
-            os.unlink(os.path.join(elsewhere, SOCKET_FILE))
-            os.rmdir(elsewhere)
+            if probe.connect_ex(os.path.join(elsewhere, SOCKET_FILE)) == errno.ECONNREFUSED:
+                os.unlink(os.path.join(elsewhere, SOCKET_FILE))
+                os.rmdir(elsewhere)
     with suppress(OSError):
         os.unlink(path)

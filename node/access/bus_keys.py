@@ -42,7 +42,7 @@ def derive_keys(users: Users, config: Config, *, accepts_digests: bool) -> Keys:
         accepted.update(digests)
     else:
         accepted.update(digest for user in holders if user.name == own_name for digest in user.passwords.keys() - known)
-    return Keys(tuple(dict.fromkeys(offered))[:MAX_OFFERED_KEYS], frozenset(accepted))
+    return Keys(tuple(dict.fromkeys(offered))[:MAX_OFFERED_KEYS], frozenset(accepted), frozenset(digests) - accepted)
 
 
 def _may_join_bus(user: User, users: Users, config: Config) -> bool:

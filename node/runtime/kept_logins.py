@@ -110,8 +110,10 @@ class KeptLogins:
             for name in changed:
                 if self._removes_password(name, changes[name]):
                     changes[name] = stored.get(name, Decision(configured[name], configured[name]))
-            if self._config.aclfile and not self._users.has_unsaved_changes:  # That file has the users.
-                changes = {name: change for name, change in changes.items() if name in SETTINGS}
+            if self._config.aclfile and not self._users.has_unsaved_changes:
+                # That file now has the users. The times stay, to overrule a member that has missed a change.
+                saved = {name: each for name, each in changes.items() if name not in SETTINGS}
+                changes |= {name: Decision(each.value, each.value, each.changed_ms) for name, each in saved.items()}
             if changes != stored:
                 write_changes(self._directory, changes)
             self._logins = logins

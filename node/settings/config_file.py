@@ -295,6 +295,8 @@ class ConfigLoader:
             self._is_shared = was_shared
         elif name == "rename-command" and len(names := _split_single_argument(args)) == 2:
             self._load_rename_command(names[0].lower(), names[1].lower())
+        elif name == "user" and len(args) == 1 and split_config_line(args[0]) is None:
+            raise SettingError("Unbalanced quotes in the rules of a user. Put double quotes around a rule that has a quote")
         elif name == "user" and args:
             self._load_user(*_split_single_argument(args))
         elif name == "loadmodule" and args:

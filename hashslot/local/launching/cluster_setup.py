@@ -292,7 +292,7 @@ class ClusterSetup:
         """Check the files of the nodes that are about to start, as `damaged_files.check_files` does. Return notices."""
         from hashslot.local.launching.damaged_files import check_files
 
-        settings = self._parse_node_options(NodeOptions.from_settings(kept_cluster.KEPT_DEFAULTS) + self.manifest.options)
+        settings = self.settings
         has_aofs = self.is_persistent and (settings.appendonly or self.required_storage)
         if not has_aofs:
             return []
@@ -522,8 +522,10 @@ class ClusterSetup:
             reason = "the nodes cannot share this setting"
             raise LaunchError(f"--{rejected[0]} is not supported by `hashslot up`: {reason}. Remove the option.")
         try:
-            mode = {"cluster-enabled": "yes"} if self.is_clustered else {}
-            return read_config(format_arguments(mode) + options.share_includes().complete(self._get_tls_options()).arguments)
+            defaults = {"cluster-enabled": "yes"} if self.is_clustered else {}
+            defaults |= kept_cluster.KEPT_DEFAULTS if self.is_persistent else {}
+            shared = options.share_includes().complete(self._get_tls_options())
+            return read_config(format_arguments(defaults) + shared.arguments)
         except ConfigFileError as error:
             *context, reason = str(error).strip().splitlines()
             quoted = mask_passwords([line.removeprefix(">>> ") for line in context[-1:] if "include" in options])

@@ -9,7 +9,7 @@ from msgspec import Struct, convert
 
 from hashslot.client.options import ConnectOptions, StoredLogin, TlsOptions
 from hashslot.health.summary import HealthSummary
-from hashslot.local.launching.children import LOG_FILE
+from hashslot.local.launching.children import LOG_FILE, SECRET_FILE
 from hashslot.local.observer import LocalObserver
 from hashslot.local.records.detached import find_detached
 from hashslot.local.records.run_directory import LocalServerError, has_launcher, read_own_record, read_records
@@ -161,6 +161,8 @@ def check_health(server: RunningServer, login: Sequence[str] = ()) -> HealthSumm
     except OSError as error:
         return HealthSummary("unknown", f"its TLS files cannot be loaded ({error})")
     logins: list[Sequence[str]] = [(), login] if login else [()]  # Only a node that asks for a password is sent one.
-    if server.command != "node":  # Reading the stored settings would take longer than the check.
-        logins.append(ConnectOptions(*find_tool_login(Path(server.directory), None, is_launcher=True)).credentials)
+    if server.command != "node":
+        directory = Path(server.directory)
+        config = None if (directory / SECRET_FILE).exists() else _read_settings(server)  # That takes longer than the check.
+        logins.append(ConnectOptions(*find_tool_login(directory, config, is_launcher=True)).credentials)
     return LocalObserver(logins, tls).check_health((node.host, node.port) for node in server.nodes)

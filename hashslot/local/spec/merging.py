@@ -9,7 +9,8 @@ from collections.abc import Collection, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hashslot.local.spec.options import NO_OPTIONS, USER_PREFIX, NodeOptions, Option, OptionValue
+from hashslot.local.spec.options import NO_OPTIONS, NodeOptions, Option, OptionValue
+from hashslot.node.access.login_changes import USER_PREFIX
 from hashslot.node.access.user import DEFAULT_USER, hash_password
 from hashslot.node.settings.config import Config
 from hashslot.node.settings.decisions import Decision, ValueSource, merge

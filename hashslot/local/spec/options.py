@@ -11,13 +11,11 @@ from typing import Self
 from msgspec import Struct
 
 from hashslot.local.launching.node_options import format_arguments
+from hashslot.node.access.login_changes import USER_PREFIX
 from hashslot.node.base.hidden_passwords import mask_passwords
 from hashslot.node.settings.config import BY_NAME
 from hashslot.node.settings.config_file import format_option_line, is_node_option, split_config_line, split_options
 from hashslot.node.settings.setting_types import SettingError
-
-USER_PREFIX = "user "
-"""Begins the name of an option that defines a user. Each user is an option of its own."""
 
 OptionValue = tuple[tuple[str, ...], ...]
 """The canonical values of each option with one name. It is empty if there is no such option."""
@@ -27,7 +25,8 @@ class Option(Struct, frozen=True):
     """One option with its values. It prints without passwords.
 
     Attributes:
-        name: The main name of its setting, `user NAME`, or "" for the arguments before the first option.
+        name: The main name of its setting, `user NAME`, because each user is an option of its own, or
+            "" for the arguments before the first option.
         values: Its values, without quotes.
         arguments: The option as it was given.
     """
@@ -65,7 +64,9 @@ class Option(Struct, frozen=True):
         """Return the option as it was given, without passwords."""
         if self.name in BY_NAME and BY_NAME[self.name].sensitive:
             return f"--{self.name} PASSWORD"
-        if self.name.startswith(USER_PREFIX) and len(self.values) > 1:  # A password may have spaces.
+        if self.name.startswith(USER_PREFIX) and len(self.values) == 1:  # Its rules may have unbalanced quotes.
+            return f"--{self.name}"
+        if self.name.startswith(USER_PREFIX):  # A password may have spaces.
             return " ".join(["--user", *(f"{rule[0]}PASSWORD" if rule[:1] in ("<", ">") else rule for rule in self.values)])
         return " ".join(mask_passwords(self.arguments))
 

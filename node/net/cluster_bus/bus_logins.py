@@ -17,7 +17,7 @@ from typing import Protocol
 
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.gossip.ids import NodeId
-from hashslot.gossip.login import Keys, LoginLevel, LoginStep, build_step
+from hashslot.gossip.login import Feature, Keys, LoginLevel, LoginStep, build_step
 from hashslot.gossip.members import Member
 from hashslot.gossip.messages import ModuleMessage
 from hashslot.node.access import bus_keys
@@ -38,6 +38,11 @@ _REFUSAL_SHOWN_S = 15.0
 """How long INFO shows a refusal. The log has at most one in this time."""
 _OTHER_SERVER_ADVICE = "Redis and Valkey and hashslot 0.7 need cluster-bus-port-protected-mode no on the other nodes"
 """Without commas, at which clients split the value of an INFO field."""
+_REQUIREMENTS = {
+    LoginLevel.NONE: "need not log in",
+    LoginLevel.DIGEST: "must log in, with a password or its hash,",
+    LoginLevel.PASSWORD: "must log in with a password",
+}
 
 
 class SharedUsers(Protocol):
@@ -269,17 +274,23 @@ class BusLogins:
     def _choose_level(self) -> LoginLevel:
         """Return the highest level that shuts out no member. A login that has been required stays so.
 
-        An empty node that is alone accepts digests, because the cluster that it will join may know no more.
+        Once the password is required, only a member that shows that it knows no more than a digest ends that. An empty node
+        that is alone accepts digests, because the cluster that it will join may know no more.
         """
-        if not self._is_wanted:
+        if not self._is_wanted or (not self.is_required and self._list_awaited_members(LoginLevel.DIGEST)):
             return LoginLevel.NONE
-        if not self.is_required and self._list_awaited_members(LoginLevel.DIGEST):
-            return LoginLevel.NONE
+        lenient, strict = self._get_keys(LoginLevel.DIGEST), self._get_keys(LoginLevel.PASSWORD)
+        links = [link for link in self._links.values() if link.is_admitted and self._cluster.member_of_link(link.id)]
+        logins = [link.login for link in links if link.login.is_valid(lenient)]
         is_unused = len(self._cluster.members) == 1 and not self._cluster.myself.slot_count
-        has_password = bool(self._get_keys(LoginLevel.PASSWORD).accepted)
-        if is_unused or not has_password or self._list_awaited_members(LoginLevel.PASSWORD):
+        if is_unused or not strict.accepted or not all(login.is_valid(strict) for login in logins):
             return LoginLevel.DIGEST
-        return LoginLevel.PASSWORD
+        is_established = self._cluster.bus_login is LoginLevel.PASSWORD or any(
+            Feature.REQUIRES_PASSWORD in login.peer_features for login in logins
+        )
+        if is_established or not self._list_awaited_members(LoginLevel.PASSWORD):
+            return LoginLevel.PASSWORD
+        return LoginLevel.DIGEST
 
     def _understands_login(self, link: BusConnection) -> bool:
         """Return whether `link` can take a login message now. Redis would apply the blank header to a known member."""
@@ -288,12 +299,10 @@ class BusLogins:
 
     def _set_level(self, level: LoginLevel) -> None:
         """Require `level`, and record that in nodes.conf, if it has changed."""
-        previous = self._cluster.bus_login
-        if level is not previous:
+        if level is not self._cluster.bus_login:
             self._cluster.set_bus_login(level)
             self._save()
-            if LoginLevel.NONE in (previous, level):
-                log.log(NOTICE, "Cluster bus links %s log in from now on", "must" if level else "need not")
+            log.log(NOTICE, "Cluster bus links %s from now on", _REQUIREMENTS[level])
 
     def _list_awaited_members(self, level: LoginLevel) -> list[Member]:
         """Return the members that would lose contact if only links with a valid login of `level` were kept."""

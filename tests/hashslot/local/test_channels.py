@@ -4,6 +4,7 @@ import json
 import os
 import socket
 import stat
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
@@ -65,6 +66,14 @@ def test_only_the_owner_may_connect_whatever_the_umask(directory):
             assert stat.S_IMODE((directory / SOCKET_FILE).stat().st_mode) == 0o600
     finally:
         os.umask(previous)
+
+
+def test_launcher_of_a_copy_leaves_the_socket_of_the_original_alone(supervisor, directory, tmp_path):
+    subprocess.run(["cp", "-R", directory, tmp_path / "copy"], check=True)
+    SocketChannel.open(str(tmp_path / "copy")).close()
+    if (directory / SOCKET_FILE).is_symlink():
+        supervisor.wait(30, supervisor.execute_aloud)  # The connection that has found it alive.
+    assert ask(supervisor, directory, LauncherCommand("status")).pid == os.getpid()
 
 
 def test_socket_of_a_killed_launcher_is_replaced_and_none_is_left(directory):

@@ -51,6 +51,12 @@ def test_password_in_the_environment_starts_no_open_cluster(prepare, tmp_path, n
     assert prepare("--requirepass", "other", password_variable=name).requirepass == "other"
 
 
+def test_error_in_a_user_names_its_cause_and_no_password(prepare):
+    with pytest.raises(LaunchError, match="Unbalanced quotes") as error:
+        prepare("--user", "bob on >it's hunter2 ~* +@all")
+    assert "hunter2" not in str(error.value)
+
+
 def test_emptied_aclfile_is_refused(prepare, tmp_path_factory):
     (file := tmp_path_factory.mktemp("acl") / "users.acl").write_text("user default on >secret ~* &* +@all\n")
     prepare("--aclfile", str(file))

@@ -355,3 +355,38 @@ def test_node_that_was_down_takes_the_later_changes_of_users(password, starts_fi
         world.advance(300)
     world.until(lambda: is_connected(world), 10_000)
     assert [member.node.users.format_acl_lines() for member in world.nodes.values()] == [expected] * len(PORTS)
+
+
+def test_password_stays_required_through_its_change_and_a_new_volume_while_a_member_is_down():
+    world = start_cluster()
+    world.until(lambda: list_levels(world) == {LoginLevel.PASSWORD}, 5000)
+    world.kill(E)
+    running = [member for node, member in world.nodes.items() if node != E]
+    for member in running:
+        run(member, "CONFIG", "SET", "requirepass", "new")
+        member.settings |= {"requirepass": "new", "masterauth": "new"}
+        world.advance(200)
+        assert {each.node.cluster.bus_login for each in running} == {LoginLevel.PASSWORD}
+    world.kill(C)
+    path = Path(world.nodes[C].settings["dir"], "nodes.conf")
+    path.write_text(path.read_text().replace("busLogin 2", "busLogin 1"))  # As in the plan of an empty volume.
+    world.start_again(C)
+    world.until(lambda: world.nodes[C].node.cluster.bus_login is LoginLevel.PASSWORD, 3000)
+
+
+def test_saved_deletion_overrules_a_member_that_has_missed_it(tmp_path):
+    world = Shards()
+    for node in PORTS:
+        keep_logins(world, node)
+        run(world.nodes[node], "ACL", "SETUSER", "temporary", "on", ">t")
+    world.advance(100)
+    world.kill(E)
+    member = world.nodes[ME]
+    member.node.config.load("aclfile", [str(tmp_path / "users.acl")])
+    run(member, "ACL", "DELUSER", "temporary")
+    run(member, "ACL", "SAVE")
+    for node in (E, ME):
+        world.start_again(node)
+        keep_logins(world, node)
+        world.advance(500)
+    assert [world.nodes[node].node.users.get("temporary") for node in (E, ME)] == [None, None]
