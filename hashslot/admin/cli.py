@@ -20,6 +20,7 @@ from hashslot.admin.options import (
     combine_options,
     confirm_plan,
 )
+from hashslot.admin.undo.commands import undo_commands
 from hashslot.formats.command_groups import GroupByTask
 from hashslot.formats.option_types import ADDRESS, ADDRESS_FOR_WRITES, NODE, NODE_WEIGHT, NODES, TIMEOUT, Duration
 
@@ -34,7 +35,7 @@ _COMMANDS_BY_TASK = {
     "Create and resize": ("create", "add-shard", "del-shard", "add-node", "del-node", "reshard", "rebalance"),
     "Maintain": ("failover", "call", "set-timeout"),
     "Repair": ("fix", "forget", "list-discarded", "restore-discarded", "dismiss-discarded"),
-    "Back up": ("backup", "restore"),
+    "Back up and undo": ("backup", "restore", "history", "undo"),
 }
 """The sections of `hashslot cluster --help`."""
 
@@ -65,6 +66,7 @@ def cluster() -> None:
 
 cluster.commands.update(discarded_commands.commands)
 cluster.commands.update(backup_commands.commands)
+cluster.commands.update(undo_commands.commands)
 
 
 # Inspecting -----------------------------------------------------------------------------------------------------------
@@ -598,7 +600,8 @@ def failover(connect_options: ConnectOptions, entry: HostPort, node: str, **opti
 def call(connect_options: ConnectOptions, entry: HostPort, only: str | None, words: tuple[str, ...]) -> None:
     """Run a command on all nodes.
 
-    Put options before COMMAND. Exits with status 1 if a node returns an error or does not answer.
+    Put options before COMMAND. Exits with status 1 if a node returns an error or does not answer. The replies to SLOWLOG
+    GET become one table, the slowest request first.
 
     \b
       hashslot cluster call 127.0.0.1:7000 CONFIG GET maxmemory

@@ -67,7 +67,7 @@ def admin_command(group: click.Group, name: str, **click_settings: Any) -> Calla
 
             If it fails, print one line and exit with a nonzero status.
             """
-            _run_reporting_errors(name, lambda: function(connect_options, **params))
+            run_reporting_errors(name, lambda: function(connect_options, **params))
 
         return group.command(name, **click_settings)(with_connection_options(run))
 
@@ -182,7 +182,7 @@ def _pop_tls_options(params: dict[str, Any], addresses: list[ServerAddress]) -> 
     return TlsOptions(files, "nothing" if insecure else "host") if tls or files or insecure else None
 
 
-def _run_reporting_errors(name: str, run: Callable[[], None]) -> None:
+def run_reporting_errors(name: str, run: Callable[[], None]) -> None:
     """Call `run`, the body of the subcommand `name`, and on an error print one line and exit.
 
     The exit status is 1 for a failure, 2 for invalid arguments and 130 for an interruption.

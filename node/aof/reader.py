@@ -57,7 +57,7 @@ class AofReader:
     def iter_requests(self) -> Iterator[tuple[Args, bytes]]:
         """Yield the arguments and the bytes of each whole request or comment line. Raises: ProtocolError; OSError."""
         while True:
-            yield from iter(self._parser.next_request, None)
+            yield from self._parser.iter_requests()
             if not (chunk := self._read_chunk()):
                 return
             self._parser.feed(chunk)

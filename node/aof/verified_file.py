@@ -95,6 +95,17 @@ class VerifiedFile:
         """Close the file."""
         self._file.close()
 
+    def extend(self) -> None:
+        """Add what a running node has written since the file was opened to the content. Raises: OSError."""
+        self._file_size = os.fstat(self._file.fileno()).st_size
+        if not self.size:
+            self.salt = parse_opening(self._read_at(0, OPENING_BYTES))
+            self._verify(is_last=True)
+        elif self.salt is None and self.trailing_bytes:
+            self._add_plain_rest()
+        while self.is_all_batches and self._add_batches():
+            pass
+
     @property
     def trailing_bytes(self) -> int:
         """The number of bytes that follow the content in the file."""

@@ -5,7 +5,7 @@ its own replicas. The input is trusted as a replica trusts its primary: sizes ar
 send.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 from hashslot.node.native.choice import prefer_native
 from hashslot.node.protocol.errors import ProtocolError
@@ -61,6 +61,19 @@ class StreamParser:
             self._merge_chunks()
             request = self._parse_request()
         return request
+
+    def iter_requests(self) -> Iterator[tuple[Args, bytes]]:
+        """Yield the results of `next_request` until more bytes are needed, in less time. Do not feed any meanwhile."""
+        while (request := self.next_request()) is not None:
+            yield request
+            data, start = self._data, self._position
+            while _split_natively is not None and start < len(data):
+                args, end = _split_natively(data, start)
+                if args is None:
+                    break
+                self._position = end
+                yield args, data[start:end]
+                start = end
 
     def consume_with(self, reader: Callable[[bytes, int], int]) -> bytes:
         """Let `reader` consume complete requests straight from the buffer, and return the bytes that it consumed.

@@ -2,6 +2,8 @@
 
 import os
 
+_ARGUMENTS_SHOWN, _ARGUMENT_BYTES = 12, 40
+
 
 def escape_text(text: str, *, keep: str = "") -> str:
     """Return `text` with a backslash escape for each character that is neither printable nor in `keep`."""
@@ -12,6 +14,13 @@ def format_key(key: bytes, max_bytes: int) -> str:
     """Return the first `max_bytes` of `key` as printable text, followed by "..." if it is longer."""
     text = escape_text(key[:max_bytes].decode("utf-8", "backslashreplace"))
     return f"{text}..." if len(key) > max_bytes else text
+
+
+def format_arguments(args: list[bytes]) -> str:
+    """Return the start of the request `args` as one printable line. An empty argument, or one with a space, is quoted."""
+    texts = [format_key(arg, _ARGUMENT_BYTES) for arg in args[:_ARGUMENTS_SHOWN]]
+    rest = f" ... ({len(args) - len(texts):,} more)" if len(args) > len(texts) else ""
+    return " ".join(text if text and " " not in text else f'"{text}"' for text in texts) + rest
 
 
 def format_command(*arguments: object) -> str:

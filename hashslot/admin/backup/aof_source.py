@@ -44,7 +44,7 @@ def open_files(paths: Sequence[Path], until_s: int | None, scratch: Path, target
             if target is not None and until_s is None:  # Only a running primary's record is recent.
                 records = [shard.stretch.record for shard in shards if shard.stretch]
                 target.require_other_than(record.node for record in records if (record.end_ms or 0) > recent_ms)
-            return _replay_shards(shards, until_s, scratch)
+            return replay_shards(shards, until_s, scratch)
         if until_s is not None:
             raise AdminError(
                 "--until needs the directory of a cluster that keeps its data, or those of its nodes, but "
@@ -66,9 +66,7 @@ def _list_shards(found: Mapping[Path, Sequence[Path]], until_s: int | None) -> l
     """Return the shards of the second `until_s` among the AOFs that were `found` at each path. Raises: AdminError."""
     aofs = sorted({aof for each in found.values() for aof in each})
     if any(map(has_roles, aofs)):
-        if until_s and 0 <= (age_s := time.time() - until_s) < _RECORD_DELAY_S:
-            wait_until(lambda: ClusterPast(aofs).has_second(until_s), _RECORD_DELAY_S - age_s, 0.1)
-        return ClusterPast(aofs).list_shards(math.inf if until_s is None else until_s)
+        return ClusterPast(aofs).list_shards(math.inf) if until_s is None else list_past_shards(aofs, until_s)
     if len(aofs) > (len(found) if until_s is None else 1):
         raise AdminError(
             "these nodes have not recorded when each was a primary, as a cluster of hashslot does with aof-retention. "
@@ -77,7 +75,14 @@ def _list_shards(found: Mapping[Path, Sequence[Path]], until_s: int | None) -> l
     return [_open_plain_aof(aof, is_named=until_s is not None or aof in map(Path.resolve, found)) for aof in aofs]
 
 
-def _replay_shards(shards: Sequence[ShardPast], until_s: int | None, scratch: Path) -> RestoreSource:
+def list_past_shards(aofs: Sequence[Path], time_s: int) -> list[ShardPast]:
+    """Return the files of the second `time_s`, once running nodes have recorded that it has begun. Raises: AdminError."""
+    if (delay_s := time_s + _RECORD_DELAY_S - time.time()) > 0:
+        wait_until(lambda: ClusterPast(aofs).has_second(time_s), delay_s)
+    return ClusterPast(aofs).list_shards(time_s)
+
+
+def replay_shards(shards: Sequence[ShardPast], until_s: int | None, scratch: Path) -> RestoreSource:
     """Return the data that the `shards` had before the second `until_s`, or have now. Raises: AdminError; OSError."""
     by_files, paths = {shard.files: shard for shard in shards}, {}
     with ExitStack() as stack:

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 import click
 
 from hashslot.admin.options import PLAN_OPTIONS, admin_command, confirm_plan
-from hashslot.formats.option_types import ADDRESS, ADDRESS_FOR_WRITES, OptionType, warn_about_unused_parts
+from hashslot.formats.option_types import ADDRESS, ADDRESS_FOR_WRITES, Duration, OptionType, warn_about_unused_parts
 from hashslot.formats.printing import echo
 from hashslot.formats.sentences import end_sentence
 
@@ -31,6 +31,8 @@ _SOURCE_HINT = (
     f"the source's login and TLS go into its URL, as in rediss://USER:PASSWORD@HOST:PORT?ssl_ca_certs=FILE, with redis:// "
     f"for no TLS. Its password may be in {SOURCE_AUTH_VARIABLE}"
 )
+_CLOCK_SLACK_S = 3600
+"""A time of day that is at most this far ahead is a mistake, and not one of yesterday."""
 _UNCHANGED = "Nothing was changed"
 _UNFINISHED = "The restore is unfinished, and the same command continues it"
 
@@ -40,27 +42,52 @@ backup_commands = click.Group()
 
 @admin_command(backup_commands, "backup")
 @click.option("--allow-incomplete", is_flag=True, help="Back up even if keys are discarded, or a restore has not finished.")
+@click.option("--keep", type=click.IntRange(1), metavar="N", help="Use a dated subdirectory of DIR, and keep the last N.")
+@click.option("--every", type=Duration(1), help="With --keep, go on making backups at this interval, such as 6h.")
 @click.argument("entry", metavar="ADDRESS", type=ADDRESS)
 @click.argument("directory", metavar="DIR", type=click.Path(file_okay=False, path_type=Path))
-def backup(connect_options: ConnectOptions, entry: HostPort, directory: Path, allow_incomplete: bool) -> None:
+def backup(
+    connect_options: ConnectOptions,
+    entry: HostPort,
+    directory: Path,
+    allow_incomplete: bool,
+    keep: int | None,
+    every: float | None,
+) -> None:
     """Back up a running cluster or a standalone server.
 
-    Writes one RDB file per shard and a manifest into DIR, which must be new or empty. The backup has every write that the
-    primaries had acknowledged when the command began. It fails if a slot moves or a primary changes meanwhile.
+    Writes one RDB file per shard and a manifest into DIR, which without --keep must be new or empty. The backup has every
+    write that the primaries had acknowledged when it began. It fails if a slot moves or a primary changes meanwhile.
 
     \b
       hashslot cluster backup 127.0.0.1:7000 backups/monday
     """
     from hashslot.admin.backup.create import create_backup
+    from hashslot.admin.backup.schedule import add_backup, repeat_backups
     from hashslot.admin.remote.primaries import connect_to_primaries
 
-    with _explain_failure(lambda: "No backup was made"), connect_to_primaries(entry, connect_options) as primaries:
-        create_backup(primaries, directory, allows_incomplete=allow_incomplete)
+    def create(path: Path) -> None:
+        """Make one backup in `path`."""
+        with explain_failure(lambda: "No backup was made"), connect_to_primaries(entry, connect_options) as primaries:
+            create_backup(primaries, path, allows_incomplete=allow_incomplete)
+
+    if keep and every:
+        with explain_failure(lambda: "No further backups are made"):
+            repeat_backups(directory, every, partial(add_backup, directory, keep, create))
+    elif keep:
+        add_backup(directory, keep, create)
+    elif every:
+        raise click.UsageError("--every needs --keep, so that the disk does not fill up.")
+    else:
+        create(directory)
 
 
-def _parse_until(text: str) -> int:
-    """Return the Unix time that `text` gives as an age, or as a time with its zone. Raises: ValueError."""
-    from datetime import datetime
+def _parse_moment(text: str) -> int:
+    """Return the Unix time that `text` gives as an age, or as a time with its zone. A time of day is the latest such.
+
+    Raises: ValueError.
+    """
+    from datetime import datetime, timedelta
 
     from hashslot.formats.units import has_time_unit, parse_duration
 
@@ -68,16 +95,23 @@ def _parse_until(text: str) -> int:
     if has_time_unit(age := text.lower().removesuffix("ago")):
         until_s = time.time() - parse_duration(age, "s")
     else:
+        later_day = f"{(datetime.now() + timedelta(days=2)).date()}T" if re.match(r"\d\d:", text) else ""
         try:
-            moment = datetime.fromisoformat(re.sub(r" *(UTC|GMT)$", "Z", text.upper()))
+            moment = datetime.fromisoformat(later_day + re.sub(r" *(UTC|GMT)$", "Z", text.upper()))
         except ValueError:
             raise ValueError(f"{text!r} is neither an age, such as 10m, nor a time, such as 2027-01-05T14:30:00Z") from None
         if moment.tzinfo is None:
-            raise ValueError(f"{text!r} has no time zone. For this machine's, write {moment.astimezone().isoformat()}")
+            local = moment.astimezone().isoformat().removeprefix(later_day)
+            raise ValueError(f"{text!r} has no time zone. For this machine's, write {local}")
         until_s = moment.timestamp()
-    if not 0 <= until_s <= time.time():
+        while later_day and until_s > time.time() + _CLOCK_SLACK_S:
+            until_s -= timedelta(days=1).total_seconds()
+    if not 0 <= until_s <= time.time() + 1:  # The present second ends then.
         raise ValueError(f"{text!r} is {'too long ago' if until_s < 0 else 'in the future'}")
     return int(until_s)
+
+
+MOMENT = OptionType("moment", _parse_moment)
 
 
 def _parse_database_prefix(text: str) -> tuple[int, str]:
@@ -105,7 +139,7 @@ def _parse_database_prefix(text: str) -> tuple[int, str]:
 )
 @click.option(
     "--until",
-    type=OptionType("moment", _parse_until),
+    type=MOMENT,
     help="Restore the data as it was before this second: an age such as 10m, or a time such as 2027-01-05T14:30:00Z.",
 )
 @click.option("--follow", is_flag=True, help="Keep copying a server's changes, until you type `finish` or send SIGUSR1.")
@@ -177,11 +211,11 @@ def restore(
             )  # fmt: skip
             side = ServerSide(*server, is_followed=follow, allows_eviction=allow_incomplete)
             copy = ServerCopy(side, ServerSide(entry, connect_options), options, scratch)
-            with _explain_failure(lambda: copy.consequence if copy.has_written else _UNCHANGED):
+            with explain_failure(lambda: copy.consequence if copy.has_written else _UNCHANGED):
                 copy.run()
             return
         with connect_to_primaries(entry, connect_options) as primaries:
-            with _explain_failure(lambda: _UNCHANGED):
+            with explain_failure(lambda: _UNCHANGED):
                 if server is None:
                     source = open_files(list(map(Path, paths)), until, scratch, primaries)
                 else:
@@ -195,7 +229,7 @@ def restore(
             if until is not None:
                 echo(f"To restore this same second later, pass --until {source.time}.")
             if confirm():
-                with _explain_failure(lambda: _UNFINISHED):
+                with explain_failure(lambda: _UNFINISHED):
                     restorer.run(definitions)
 
 
@@ -240,7 +274,7 @@ def _find_source(paths: Sequence[str], until: int | None, target: ConnectOptions
 
 
 @contextmanager
-def _explain_failure(describe_consequence: Callable[[], str]) -> Iterator[None]:
+def explain_failure(describe_consequence: Callable[[], str]) -> Iterator[None]:
     """Append the sentence `describe_consequence()` to the error if the `with` block fails, or on Ctrl-C or SIGTERM."""
     from hashslot.admin.interrupt import Interrupted, interrupt_on_sigterm
     from hashslot.admin.remote.connection import AdminError

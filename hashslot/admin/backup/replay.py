@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from hashslot.admin.backup.past import ShardPast, format_time
 from hashslot.admin.backup.stretches import Stretch
@@ -25,6 +26,9 @@ from hashslot.node.aof.reader import AofReader, find_cut
 from hashslot.node.aof.verified_file import VerifiedFile
 from hashslot.node.base.subprocesses import build_python_command
 from hashslot.node.protocol.errors import ProtocolError
+
+if TYPE_CHECKING:
+    from hashslot.node.assembly.node import Node
 
 _DATABASES = 256
 _PROGRESS_INTERVAL_S = 0.2
@@ -101,19 +105,26 @@ def replay_aof(files: Sequence[VerifiedFile], lengths: Sequence[int], scratch: P
     return directory / "dump.rdb"
 
 
-async def _convert_to_rdb(directory: str, is_member: bool) -> str:
-    """Load the AOF in `directory`, replace it with an RDB file, and return the reason for a failure, or ""."""
+def create_private_node(loop: asyncio.AbstractEventLoop, directory: str = ".") -> Node:
+    """Return an empty node without ports, timers or a log. Nothing expires in it, because the target's clock decides."""
     from hashslot.node.base.logs import log
-    from hashslot.node.dataset.rdb_saver import write_rdb_blocking
     from hashslot.node.net.server import NodeServer
     from hashslot.node.settings.config import Config
 
     log.disabled = True
-    config, loop = Config(), asyncio.get_running_loop()
+    config = Config()
     config.load("dir", [directory])
     config.load("databases", [str(_DATABASES)])
-    config.load("import-mode", ["yes"])  # Nothing expires here, because the target's clock decides that.
-    node, result = NodeServer(config, loop, random.Random()).node, loop.create_future()
+    config.load("import-mode", ["yes"])
+    return NodeServer(config, loop, random.Random()).node
+
+
+async def _convert_to_rdb(directory: str, is_member: bool) -> str:
+    """Load the AOF in `directory`, replace it with an RDB file, and return the reason for a failure, or ""."""
+    from hashslot.node.dataset.rdb_saver import write_rdb_blocking
+
+    loop = asyncio.get_running_loop()
+    node, result = create_private_node(loop, directory), loop.create_future()
     if is_member:
         node.catalog_keeper.expect_member_aof()
     loader = node.create_aof_loader(result.set_result)

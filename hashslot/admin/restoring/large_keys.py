@@ -9,9 +9,8 @@ from contextlib import suppress
 from hashslot.admin.remote.connection import AdminError, CommandArg, ErrorReply
 from hashslot.admin.remote.primaries import Primaries
 from hashslot.admin.restoring.inspector import PendingKey
-from hashslot.admin.restoring.payloads import UnsupportedKeyError, build_refusal, build_scratch_key, list_rebuild_requests
+from hashslot.admin.restoring.payloads import UnsupportedKeyError, build_refusal, build_scratch_key, list_piece_requests
 from hashslot.admin.restoring.tally import quote_key
-from hashslot.node.persistence.encodings.strings import TAG_STRING
 
 
 class LargeKey:
@@ -49,11 +48,9 @@ class LargeKey:
         if self.is_kept:
             return
         try:
-            requests = list_rebuild_requests(self._scratch_key, piece.value.encoded)
+            requests = list_piece_requests(self._scratch_key, piece.value.encoded)
         except UnsupportedKeyError as error:
             raise AdminError(f"{quote_key(self.record.key)} cannot be restored, because {error}") from None
-        if piece.value.encoded[0] == TAG_STRING:
-            requests[0][0] = b"APPEND"
         if self.record.expire_ms is not None:
             requests.append([b"PEXPIREAT", self._scratch_key, b"%d" % self.record.expire_ms])
         for request, reply in zip(requests, self.owner.execute_many(requests, self.record.db), strict=True):

@@ -10,7 +10,6 @@ import hashlib
 import re
 from collections import defaultdict
 from collections.abc import Iterator
-from functools import cache
 from itertools import chain, count
 
 from hashslot.admin.remote.connection import AdminConnection, AdminError, ErrorReply
@@ -24,6 +23,7 @@ from hashslot.node.binary.errors import PayloadError
 from hashslot.node.binary.primitives import RdbCursor
 from hashslot.node.persistence.encodings import hashes
 from hashslot.node.persistence.encodings.modules import TAG_MODULE_2, decode_type_id
+from hashslot.node.persistence.encodings.strings import TAG_STRING
 from hashslot.node.persistence.options import (
     RDB_VERSION_FIELD_EXPIRY,
     RDB_VERSION_OLDEST_WRITTEN,
@@ -52,6 +52,10 @@ _MODULE_PREFIX_BYTES = 10
 """The type tag and the ID of a module type."""
 _VERSION_IN_FOOTER = slice(-10, -8)
 _SIZE_SETTINGS = ("proto-max-bulk-len", "client-query-buffer-limit")
+SLOT_KEY_PREFIX = b"hashslot:probe:"
+
+_hash_tags: dict[int, int] = {}
+_untried_tags = count()
 
 
 class UnsupportedKeyError(Exception):
@@ -75,13 +79,15 @@ def build_scratch_key(key: bytes) -> bytes:
 
 def build_slot_key(slot: int) -> bytes:
     """Return the name of a key in `slot` that exists at most for a moment."""
-    return b"hashslot:probe:{%d}" % _find_hash_tag(slot)
+    return b"%b{%d}" % (SLOT_KEY_PREFIX, _find_hash_tag(slot))
 
 
-@cache
 def _find_hash_tag(slot: int) -> int:
     """Return the lowest number whose digits hash to `slot`."""
-    return next(number for number in count() if key_slot(b"%d" % number) == slot)
+    while slot not in _hash_tags:
+        number = next(_untried_tags)
+        _hash_tags.setdefault(key_slot(b"%d" % number), number)
+    return _hash_tags[slot]
 
 
 def decode_value(encoded: bytes) -> object:
@@ -96,6 +102,14 @@ def list_rebuild_requests(key: bytes, encoded: bytes) -> list[list[bytes]]:
     """Return the ordinary commands that add the value `encoded` to `key`. Raises: UnsupportedKeyError."""
     value = decode_value(encoded)
     return list(filter(None, VALUE_TYPES[type(value)].rebuild(key, value, Recipient(dump_chunks, has_producers=False))))
+
+
+def list_piece_requests(key: bytes, encoded: bytes) -> list[list[bytes]]:
+    """Return the commands that add `encoded`, a piece of a large value, to `key`. Raises: UnsupportedKeyError."""
+    requests = list_rebuild_requests(key, encoded)
+    if encoded[0] == TAG_STRING:
+        requests[0][0] = b"APPEND"
+    return requests
 
 
 def read_module_name(encoded: bytes) -> str:

@@ -5,9 +5,9 @@ from dataclasses import dataclass, field
 from functools import cache
 from random import Random
 
+from hashslot.formats.key_patterns import KeyPatterns
 from hashslot.plan.operations import LoggedOperation
 from hashslot.plan.records import MAX_REPORTED_BYTES, format_key
-from hashslot.plan.totals.patterns import KeyPatterns
 
 MIN_SAMPLES = 24
 _MAX_KEPT_KEYS = 6000

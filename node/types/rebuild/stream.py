@@ -39,7 +39,7 @@ def rebuild_stream(key: bytes, stream: Stream, recipient: Recipient) -> Commands
     added = max(stream.entries_added, len(stream) + len(deleted))
     yield [b"XSETID", key, format_id(max([stream.last_id, *deleted[-1:]])), b"ENTRIESADDED", b"%d" % added]
     for name, group in stream.groups.items():
-        yield from _rebuild_group(key, name, group)
+        yield from rebuild_group(key, name, group)
     if stream.producers is not None and recipient.has_producers:
         yield from _rebuild_producers(key, stream.producers)
     yield from _remove_placeholders(key, stream, deleted)
@@ -68,7 +68,7 @@ def _remove_placeholders(key: bytes, stream: Stream, entry_ids: list[int]) -> Co
         yield [b"XDEL", key, *map(format_id, entry_ids[start : start + COMMAND_ELEMENTS])]
 
 
-def _rebuild_group(key: bytes, name: bytes, group: ConsumerGroup) -> Commands:
+def rebuild_group(key: bytes, name: bytes, group: ConsumerGroup) -> Commands:
     """Yield the commands that recreate a consumer group, its consumers and its pending entries."""
 
     def build_claim(entry_id: int) -> list[bytes]:

@@ -12,10 +12,10 @@ from redis import RedisCluster
 from redis.crc import key_slot
 
 from hashslot import plan
+from hashslot.formats.key_patterns import KeyPatterns
 from hashslot.formats.tag_rules import TagRules
 from hashslot.plan.analysis import build_report
 from hashslot.plan.reading.sources import WorkloadSource
-from hashslot.plan.totals.patterns import KeyPatterns
 from hashslot.plan.totals.workload import WorkloadTotals
 from tests.hashslot.plan.logs import write_log
 

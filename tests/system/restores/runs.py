@@ -3,6 +3,7 @@
 from tests.system.restores.copies import CopyRun
 from tests.system.restores.files import play_backup, play_server_directory
 from tests.system.restores.past import PastRun
+from tests.system.restores.undo import UndoRun
 from tests.system.restores.world import World
 
 _RUNS = (
@@ -14,11 +15,16 @@ _RUNS = (
 )
 
 
+def _play_undo(world):
+    UndoRun(world).play()
+
+
 def play(seed, directory):
     """Play the run of `seed` in the empty `directory`, and return its `World`. Raises: Finding if it breaks a rule."""
+    runs = (_play_undo,) if seed // len(_RUNS) % 4 == 1 else _RUNS  # The seeds 10 to 19, 50 to 59, and so on.
     with World(seed, directory) as world:
         try:
-            _RUNS[seed % len(_RUNS)](world)
+            runs[seed % len(runs)](world)
         except Exception as error:
             error.add_note(f"seed {seed}: {world.describe()}")
             raise

@@ -9,7 +9,7 @@ from tests.system.restores.world import Standalone, World
 pytestmark = pytest.mark.real
 
 
-@pytest.mark.parametrize("seed", [*range(10), 53446404])  # The last sets the clock back after a change of epoch.
+@pytest.mark.parametrize("seed", [*range(15), 53446404])  # The last sets the clock back after a change of epoch.
 def test_commands_harm_nothing_and_succeed_exactly_if_the_target_equals_the_model(seed, tmp_path):
     assert play(seed, tmp_path).commands
 

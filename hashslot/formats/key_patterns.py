@@ -20,7 +20,7 @@ _SEPARATORS = b":/|#{}"
 _SEGMENT = re.compile(rb"([^%b]*)([%b]|\Z)" % (_SEPARATORS, _SEPARATORS))
 _POSSIBLE_IDS = [re.compile(rb"[^%b%b]+" % (_SEPARATORS, more)) for more in (b"", b".", b"._", b"._-")]
 """A segment, and ever smaller parts of one."""
-_DIGITS_TO_ZERO = bytes.maketrans(b"123456789", b"0" * 9)
+DIGITS_TO_ZERO = bytes.maketrans(b"123456789", b"0" * 9)
 _MAX_PREFIXES = 200
 _MAX_CHILDREN = 32
 _MIN_ALIKE_CHILDREN = 3
@@ -52,7 +52,7 @@ class KeyPatterns:
 
     def find(self, key: bytes) -> bytes:
         """Return `key` with `*` in place of the parts that look like IDs: `user:7:cart` gives `user:*:cart`."""
-        shape = key.translate(_DIGITS_TO_ZERO) if len(key) <= _MAX_KEY_BYTES else key[:_MAX_KEY_BYTES] + b"*"
+        shape = key.translate(DIGITS_TO_ZERO) if len(key) <= _MAX_KEY_BYTES else key[:_MAX_KEY_BYTES] + b"*"
         pattern = self._cache.get(shape)
         if pattern is None:
             if len(self._cache) >= _MAX_CACHED:

@@ -1,0 +1,141 @@
+"""Find the keys that an undo must replay, and the writes that it must leave out. No I/O.
+
+An undo's own writes are in the log too, with its selection. They are never replayed as changes. Instead, the writes that
+an earlier undo has taken back stay out, unless that undo has itself been taken back. So a repeated undo finds nothing left
+to do, and undos with different selections add up.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from functools import cache
+
+import msgspec
+
+from hashslot.admin.undo.write_log import UNDO, LoggedTransaction, Write
+from hashslot.admin.undo.write_selection import WriteSelection, is_split
+
+
+class KeyGroups:
+    """Sets of keys that belong together. A key that was never linked is alone."""
+
+    def __init__(self) -> None:
+        self._groups: dict[bytes, list[bytes]] = {}
+
+    def get(self, key: bytes) -> list[bytes]:
+        """Return the group of `key`. Its first member stands for it."""
+        return self._groups.get(key) or [key]
+
+    def link(self, keys: Sequence[bytes]) -> None:
+        """Join the groups of `keys`."""
+        for key in keys[1:]:
+            smaller, larger = sorted((self.get(keys[0]), self.get(key)), key=len)
+            if smaller[0] != larger[0]:
+                larger += smaller
+                self._groups.update(dict.fromkeys((larger[0], *smaller), larger))
+
+    def expand(self, keys: Iterable[bytes]) -> set[bytes]:
+        """Return the members of the groups of `keys`."""
+        return {member for first in {self.get(key)[0] for key in keys} for member in self.get(first)}
+
+
+@cache
+def decode_selection(encoded: bytes) -> WriteSelection:
+    """Return the selection that an undo has logged. One that cannot be read counts as too old."""
+    try:
+        return msgspec.msgpack.decode(encoded, type=WriteSelection)
+    except msgspec.DecodeError:
+        return WriteSelection(0, 0)
+
+
+class UndoScope:
+    """What `selection` affects among `transactions`, which are all from some second on.
+
+    Attributes:
+        counts: The selected writes, by command.
+        split_count, split_example: The transactions of which only a part is selected, and the flags of one.
+        flushed_slots: The slots of the selected flushes.
+        keys: Those to replay, after `add_keys`.
+    """
+
+    def __init__(
+        self, selection: WriteSelection, transactions: Iterable[LoggedTransaction], flushed: frozenset[int], earliest_s: int
+    ) -> None:
+        """Read `transactions`. If slots are known to be `flushed`, the keys that writes have created are collected too.
+
+        The files reach back to `earliest_s`.
+        """
+        self.selection = selection
+        self.counts: Counter[str] = Counter()
+        self.split_count = 0
+        self.split_example: list[tuple[Write, bool]] = []
+        self.flushed_slots: frozenset[int] = frozenset()
+        self._selected_keys: set[bytes] = set()
+        self._dependencies = KeyGroups()
+        self._undos: dict[WriteSelection, tuple[int, int]] = {}
+        """The first and the last second in which each earlier undo has written."""
+        for transaction in transactions:
+            is_in_time = transaction.second < selection.until_s
+            if is_in_time and any(flags := selection.select(transaction)):
+                self._add_selected(transaction, flags)
+            if transaction.undo:
+                seconds = (transaction.second, *self._undos.get(earlier := decode_selection(transaction.undo), ()))
+                self._undos[earlier] = min(seconds), max(seconds)
+            for write in transaction.writes:
+                if write.sources or len(write.keys) > 1:
+                    self._dependencies.link([*write.keys, *write.sources])
+                if flushed and is_in_time:
+                    self._selected_keys.update(filter(selection.matches_key, write.keys))
+        self.keys: set[bytes] = set()
+        newest_first = sorted(self._undos.items(), key=lambda item: item[1][1], reverse=True)
+        self._undos = {earlier: seconds for earlier, seconds in newest_first if earlier.since_s >= earliest_s}
+        self.add_keys(self._selected_keys)
+
+    def _add_selected(self, transaction: LoggedTransaction, flags: list[bool]) -> None:
+        """Count the writes of `transaction` that `flags` select, and collect their keys."""
+        if transaction.flushed_slots:
+            self.flushed_slots |= transaction.flushed_slots
+        if is_split(transaction, flags):
+            self.split_count += 1
+            self.split_example = self.split_example or list(zip(transaction.writes, flags, strict=True))
+        for write, is_selected in zip(transaction.writes, flags, strict=True):
+            if is_selected:
+                self.counts[write.name] += 1
+                self._selected_keys.update(write.keys)
+
+    def _list_holding(self, key: bytes) -> list[WriteSelection]:
+        """Return this selection, and those of the earlier undos that no later one among them takes back for `key`."""
+        holding = [self.selection]
+        for earlier, (_, last_s) in self._undos.items():
+            replacement = LoggedTransaction(last_s, 0, [Write(UNDO, [], [key])])
+            if not any(later.select(replacement)[0] for later in holding):
+                holding.append(earlier)
+        return holding
+
+    def add_keys(self, keys: Iterable[bytes]) -> None:
+        """Add `keys` to those to replay, with all that some command has used together with them."""
+        self.keys |= self._dependencies.expand(keys)
+
+    def find_start_s(self) -> int:
+        """Return the first second from which a write may have to be left out."""
+        return min(each.since_s for each in (self.selection, *self._undos))
+
+    def find_first_run_s(self, now_s: int) -> int:
+        """Return the second in which this undo has begun, which is before `now_s` if it continues the last one."""
+        last = next(iter(self._undos), None)
+        is_continued = last == self.selection and all(
+            seconds[1] < self._undos[self.selection][0] for earlier, seconds in self._undos.items() if earlier != last
+        )
+        return self._undos[self.selection][0] if is_continued else now_s
+
+    def find_omitted(self, transaction: LoggedTransaction) -> list[bool]:
+        """Return for each write of `transaction` whether this undo or an earlier one takes it back."""
+        if not self._undos:
+            return self.selection.select(transaction)
+        select = cache(lambda selection: selection.select(transaction))
+        holding = (self._list_holding(write.keys[0]) for write in transaction.writes)
+        return [any(select(each)[index] for each in own) for index, own in enumerate(holding)]
+
+    def knows(self, transaction: LoggedTransaction) -> bool:
+        """Return whether the undo that has written `transaction` is accounted for. A new or a too old one is not."""
+        selection = decode_selection(transaction.undo)
+        return selection == self.selection or transaction.second <= self._undos.get(selection, (0, 0))[1]

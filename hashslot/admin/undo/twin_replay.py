@@ -1,0 +1,148 @@
+"""Replay some keys twice, with all writes and without the selected ones, and find the conflicts. No I/O.
+
+The first result, the *actual* one, is what the cluster must have. The second is the *wanted* one. The log has only effects,
+so what a client would have done with other data is unknown. A key is a conflict wherever the log shows that it matters.
+"""
+
+from typing import Any
+
+from hashslot.admin.undo.private_data import DumpedKey, PrivateData
+from hashslot.admin.undo.scope import KeyGroups, UndoScope
+from hashslot.admin.undo.write_log import MOVE, UNDO, LoggedTransaction, Write
+from hashslot.cluster.slots import key_slot
+from hashslot.formats.command_table import get_command_table
+from hashslot.node.protocol.errors import CommandError
+from hashslot.node.protocol.key_flags import find_keys_and_flags
+
+CHANGED_MEANWHILE = "of a concurrent write"
+
+_POPS = frozenset(("LPOP", "RPOP", "LMOVE", "RPOPLPUSH", "LMOVEM", "LMPOP", "ZPOPMIN", "ZPOPMAX", "ZMPOP"))
+"""A client has received what these have removed, so they must remove the same."""
+_CONDITIONAL = frozenset(("SETNX", "MSETNX", "MSETEX", "HSETNX", "RENAMENX", "COPY", "SMOVE", "LINSERT", "LPUSHX", "RPUSHX"))
+"""These reply with a number below 1 if they do not apply. Others reply with a null or an error."""
+
+
+class TwinReplay:
+    """Replays the keys of `scope`. Load their first values into `actual` and `wanted`, and then `apply` the log.
+
+    Attributes:
+        affected: The keys whose two results may differ.
+        overwritten: Those that a write has replaced as a whole after the last selected one.
+        groups: The keys that a transaction or a command ties together, so that either all are replaced or none.
+        touched: The keys that have had a write since the caller emptied this set.
+    """
+
+    def __init__(self, scope: UndoScope, actual: PrivateData, wanted: PrivateData) -> None:
+        self.scope = scope
+        self.actual, self.wanted = actual, wanted
+        self.affected: set[bytes] = set()
+        self.overwritten: set[bytes] = set()
+        self.groups = KeyGroups()
+        self.touched: set[bytes] = set()
+        self._conflicts: dict[bytes, str] = {}
+
+    def apply(self, transaction: LoggedTransaction) -> None:
+        """Replay the writes of `transaction` that concern the keys."""
+        keys = self.scope.keys
+        if slots := transaction.flushed_slots:
+            name = transaction.writes[0].name
+            transaction.writes = [Write(name, [b"DEL", key], [key]) for key in keys if key_slot(key) in slots]
+        for write in transaction.writes:
+            if not keys.isdisjoint(write.keys):
+                break
+        else:
+            return
+        omitted_keys: list[bytes] = []
+        for write, is_omitted in zip(transaction.writes, self.scope.find_omitted(transaction), strict=True):
+            if keys.issuperset(write.keys) and keys.issuperset(write.sources):
+                self._apply_write(transaction, write, is_omitted)
+                omitted_keys += write.keys if is_omitted else ()
+            else:
+                self._abandon(keys.intersection(write.keys))
+        if not slots and not transaction.undo and self.scope.selection.transactions != "split":
+            self.groups.link(omitted_keys)
+
+    def _abandon(self, keys: set[bytes]) -> None:
+        """Stop replaying `keys`, which a new write has combined with others. Those that still differ are conflicts."""
+        self._conflicts.update((key, CHANGED_MEANWHILE) for key in keys if self.find_change(key))
+        self.scope.keys -= keys
+        self.affected -= keys
+
+    def _apply_write(self, transaction: LoggedTransaction, write: Write, is_omitted: bool) -> None:
+        """Run `write` on the actual data, and on the wanted data unless it `is_omitted` or is no client's."""
+        key, end_ms = write.keys[0], 1000 * (transaction.second + 1)
+        self.touched.update(write.keys)
+        if expired := self._list_expired(write, end_ms):
+            self.actual.run(write.args)
+            for field in self.wanted.list_expiring(key, end_ms).keys() & expired:
+                self.wanted.delete(key, field)
+            return
+        all_keys = [*write.keys, *write.sources]
+        is_replayed = not is_omitted and write.name not in (UNDO, MOVE)
+        affected = self.affected.intersection(all_keys)
+        for each in affected if is_replayed else ():
+            self._expire_wanted(each, end_ms)
+        reply = self.actual.run(write.args)
+        if isinstance(reply, CommandError):
+            self._add_conflict(write, f"the files lack some writes, so that {write.name} fails")
+        elif write.name == UNDO and not self.scope.knows(transaction):
+            self._add_conflict(write, "of another undo, which is under way or reaches back too far")
+        if is_replayed:
+            if not self._has_same_outcome(write, reply, self.wanted.run(write.args)):
+                self._add_conflict(write, f"a later {write.name} no longer applies")
+            if affected:
+                self.overwritten.update(affected.intersection(_list_replaced_keys(write)))
+        elif write.name != MOVE:
+            self.overwritten.difference_update(write.keys)
+        if affected or (not is_replayed and write.name != MOVE):
+            self.affected.update(write.keys)
+            self.groups.link([*write.keys, *affected] if is_replayed else write.keys)
+
+    def _list_expired(self, write: Write, end_ms: int) -> set[bytes | None]:
+        """Return the fields, or None for the key, that `write` deletes because they expire before `end_ms`."""
+        if write.name not in ("DEL", "UNLINK", "HDEL"):
+            return set()
+        deleted: set[bytes | None] = set(write.args[2:]) or {None}
+        return deleted if deleted <= self.actual.list_expiring(write.keys[0], end_ms).keys() else set()
+
+    def _expire_wanted(self, key: bytes, end_ms: int) -> None:
+        """Delete what expires only in the wanted `key`, before a write in the second that ends at `end_ms`."""
+        if times := self.wanted.list_expiring(key, end_ms):
+            for field, time_ms in times.items() - self.actual.list_expiring(key, end_ms).items():
+                self.wanted.delete(key, field)
+                if time_ms >= end_ms - 1000:
+                    self._conflicts.setdefault(key, "of an expiry time in the second of a later write")
+
+    def _has_same_outcome(self, write: Write, actual: Any, wanted: Any) -> bool:
+        """Return whether the `wanted` reply to `write` shows that it still does what the `actual` one has reported."""
+        if isinstance(wanted, CommandError):
+            return False
+        if write.name in _POPS:
+            return self.actual.encode(actual) == self.wanted.encode(wanted)
+        if write.name in _CONDITIONAL:
+            return bool(wanted > 0)
+        return wanted is not None or actual is None or write.name == "GETSET"
+
+    def _add_conflict(self, write: Write, reason: str) -> None:
+        """Leave the keys that `write` changes alone."""
+        for key in write.keys:
+            self._conflicts.setdefault(key, reason)
+
+    def find_change(self, key: bytes) -> tuple[DumpedKey, DumpedKey] | None:
+        """Return the actual and the wanted state of `key`, or None if they are equivalent."""
+        actual, wanted = self.actual.read(key), self.wanted.read(key)
+        return None if actual.is_equivalent(wanted) else (actual, wanted)
+
+    def find_conflicts(self, keys: set[bytes]) -> dict[bytes, str]:
+        """Return the reason for each key that must be left alone, after a look at the final values of `keys`."""
+        for key in keys & self.affected:
+            if self.actual.has_compaction_rule(key) or self.wanted.has_compaction_rule(key):
+                self._conflicts.setdefault(key, "of a compaction rule")
+        tied = dict.fromkeys(self.groups.expand(self._conflicts), "of a command or transaction with another conflict")
+        return tied | self._conflicts
+
+
+def _list_replaced_keys(write: Write) -> list[bytes]:
+    """Return the keys that `write` deletes, or stores without regard to their values."""
+    uses = find_keys_and_flags(get_command_table().resolve(write.args), write.args)
+    return [write.args[index] for index, flags in uses if flags.startswith(("OW", "RM")) or write.name == "GETSET"]

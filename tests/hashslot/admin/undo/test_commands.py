@@ -1,0 +1,220 @@
+"""`history` and `undo` in the cases that the generated test (tests/system/restores) does not reach."""
+
+import json
+import re
+import shlex
+import shutil
+import threading
+import time
+from random import Random
+
+import pytest
+
+from hashslot.admin.undo import operation
+from tests.support.admin_tool import run
+from tests.support.faults.clocks import pass_second
+from tests.support.processes.cluster import ProcessCluster
+from tests.support.processes.polling import until
+
+pytestmark = pytest.mark.real
+
+
+class Shard:
+    """A cluster of one shard, with or without a replica."""
+
+    def __init__(self, nodes):
+        self.nodes, self.server = nodes, nodes.servers[0]
+        self.client = self.server.client
+
+    def send(self, requests):
+        for request in requests.split("; "):
+            self.server.execute(*request.split())
+
+    def damage(self, requests):
+        """Send `requests` in seconds of their own, and note the options that select those."""
+        since = pass_second()
+        self.send(requests)
+        self.times = "--since", since, "--until", pass_second()
+
+    def undo(self, *options, status=0, directory=None):
+        directory = directory or self.nodes.directory
+        return run("undo", self.server.address, directory, *self.times, "--yes", *options, status=status).output
+
+    def history(self, *options):
+        return run("history", self.nodes.directory, "--since", self.times[1], *options).stdout
+
+
+def start_cluster(directory, nodes=1):
+    settings = {"appendonly": "yes", "appendfsync": "always"}
+    return ProcessCluster(directory, ["hashslot"] * nodes, primaries=1, slots=[(0, 16383)], settings=settings)
+
+
+@pytest.fixture(scope="module")
+def shard(tmp_path_factory):
+    with start_cluster(tmp_path_factory.mktemp("cluster")) as nodes:
+        yield Shard(nodes)
+
+
+def test_history_prints_the_command_that_undoes_its_writes_and_undo_the_one_that_takes_it_back(shard):
+    shard.send("HSET order:1 total 5; HSET order:2 total 7")
+    shard.damage("HSET order:1 total 0; HSET order:2 seen 1; HSET order:2 total 0; SET order:\x1b[2J " + "x" * 999)
+    rows = [[cell.strip() for cell in line.split("|")] for line in shard.history().splitlines()[2:5]]
+    assert sorted(row[2:6] for row in rows)[:2] == [["HSET", "order:*", "seen", "1"], ["HSET", "order:*", "total", "2"]]
+    listing = shard.history("--list")
+    assert "\x1b" not in listing and "x" * 41 not in listing
+    listed = json.loads(shard.history("--match", "order:2", "--json"))["writes"]
+    assert [write["arguments"] for write in listed] == [["order:2", "seen", "1"], ["order:2", "total", "0"]]
+
+    command = shlex.split(shard.history("--match", "order:*", "--args", "total 0").splitlines()[-1])
+    assert "'order:1' | total 0 | total 5" in run(*command[2:], input="n\n", status=1).output
+    assert shard.client.hget("order:1", "total") == b"0"
+    output = run(*command[2:], input="y\n").output
+    assert shard.client.hgetall("order:2") == {b"total": b"7", b"seen": b"1"}
+    run(*shlex.split(output.splitlines()[-1])[2:], "--yes")
+    assert shard.client.hgetall("order:2") == {b"total": b"0", b"seen": b"1"}
+
+
+def test_undos_add_up_also_for_a_key_that_the_first_has_not_changed(shard):
+    shard.send("HSET first total 5; HSET second total 7")
+    shard.damage("HSET first total 0; HSET second total 0; DEL second")
+    shard.undo("--command", "HSET")
+    shard.undo("--command", "DEL")
+    assert [shard.client.hget(key, "total") for key in ("first", "second")] == [b"5", b"7"]
+
+
+def test_expiry_follows_the_ttls_that_would_have_held(shard):
+    shard.send("SET saved 1; HSET fields a 1 b 2; SET persisted 1 PX 2500; SET expiring 5 PX 2500")
+    shard.damage("PEXPIRE saved 1100; HPEXPIRE fields 1100 FIELDS 1 a; PERSIST persisted; INCR expiring")
+    until(lambda: not shard.client.exists("expiring") and not shard.client.exists("saved"), "expired")
+    pass_second()
+    shard.send("INCR saved; INCR persisted; INCR expiring; HINCRBY fields a 1")
+    shard.undo()
+    assert [shard.client.get(key) for key in ("saved", "persisted", "expiring")] == [b"2", b"1", b"1"]
+    assert shard.client.hgetall("fields") == {b"a": b"2", b"b": b"2"}
+
+
+def test_conflicts_are_listed_and_left_alone(shard):
+    shard.send("RPUSH queue a; SET lock old; SET text 1; TS.CREATE {t}s; TS.CREATE {t}d")
+    shard.send("TS.CREATERULE {t}s {t}d AGGREGATION sum 10")
+    shard.damage("LPUSH queue bad; DEL lock; SET text bad; TS.ADD {t}s 1 1")
+    shard.send("LPOP queue; SET lock new NX; SET text good")
+    output = shard.undo()
+    for reason, key in [("LPOP no longer applies", "queue"), ("SET no longer applies", "lock"), ("a whole", "text")]:
+        assert f"{reason}:\n  '{key}'" in output
+    assert "compaction rule" in output and "0 keys would change" in output
+
+
+def test_part_of_a_script_is_undone_only_on_request(shard):
+    script = "redis.call('INCR',KEYS[1])redis.call('INCR',KEYS[2])"
+    shard.damage(f"EVAL {script} 2 {{s}}a {{s}}b")
+    assert "the rest: INCR {s}b" in shard.undo("--match", "*a", status=1)
+    assert "Selected writes: none" in shard.undo("--match", "*a", "--transactions", "keep")
+    shard.undo("--match", "*a", "--transactions", "whole")
+    assert shard.client.exists("{s}a", "{s}b") == 0
+
+
+def test_large_values_and_consumer_groups_return(shard):
+    shard.client.rpush("long", *range(300_000))
+    shard.client.set("wide", wide := bytes(range(256)) * 20_000)
+    shard.send("XADD log 1 a b; XGROUP CREATE log g 0; XREADGROUP GROUP g me STREAMS log >")
+    shard.damage("DEL long; SETRANGE wide 7 bad; XADD log 2 bad 1; XACK log g 1")
+    shard.send("RPUSH long last; XADD log 3 c d; XREADGROUP GROUP g me STREAMS log 0")
+    shard.undo()
+    assert shard.client.llen("long") == 300_001 and shard.client.get("wide") == wide
+    assert shard.client.xlen("log") == 2 and shard.client.xpending("log", "g")["pending"] == 1
+
+
+def test_replay_matches_the_cluster_for_values_with_random_or_unlogged_parts(shard):
+    random = Random(1)
+    shard.send("TOPK.RESERVE top 3 4 2 0.9; CF.RESERVE cuckoo 256; TDIGEST.CREATE digest; XGROUP CREATE jobs g 0 MKSTREAM")
+    templates = (
+        "TOPK.ADD top N; CF.ADD cuckoo N; VADD vectors VALUES 3 N N N N; TDIGEST.ADD digest N; PFADD hll N; SADD set aN; "
+        "HSET hash N N; FT.SUGADD words N 1; BF.ADD bloom N; TS.ADD series * N ON_DUPLICATE SUM; "
+        "XADD jobs MAXLEN ~ 150 * a N; XREADGROUP GROUP g cN COUNT 1 STREAMS jobs >"
+    )
+
+    def build_requests(count):
+        return re.sub(r"N\b(?<!MAXLEN)", lambda _: str(random.randrange(1, 999)), "; ".join([templates] * count))
+
+    shard.send(build_requests(300))
+    shard.damage(build_requests(1))
+    shard.send("PFCOUNT hll; TDIGEST.QUANTILE digest 0.5")
+    shard.send(build_requests(30))
+    shard.send("SPOP set; XAUTOCLAIM jobs g idle 99999 0; XAUTOCLAIM jobs g me 0 0")
+    shard.send("XREADGROUP GROUP g me STREAMS jobs 0; XREADGROUP GROUP g poller STREAMS jobs >; XCLAIM jobs g no 0 1-1")
+    output = shard.undo("--timeout", "2s")
+    assert "Conflict" not in output and re.search(r"Replaced ([89]|1\d) keys", output)
+
+
+@pytest.mark.parametrize(
+    ("meanwhile", "status", "value"),
+    [("INCR {n}", 0, b"2"), ("SET {n} 101", 0, b"101"), ("COPY {n}x {n} REPLACE", 1, b"7"), ("RENAME {n} {n}y", 1, None)],
+    ids=["another value", "the same value", "from another key", "to another key"],
+)
+def test_write_just_before_the_replacement_is_not_lost(shard, monkeypatch, meanwhile, status, value):
+    def write_first(*arguments):
+        monkeypatch.undo()
+        shard.send(meanwhile)
+        return operation.replace_groups(*arguments)
+
+    shard.send("SET {n} 1; SET {n}x 7")
+    shard.damage("INCRBY {n} 100")
+    monkeypatch.setattr(operation, "replace_groups", write_first)
+    shard.undo(status=status)
+    shard.undo()
+    assert shard.client.get("{n}") == value
+    assert value or shard.client.get("{n}y") == b"1"
+
+
+def test_busy_counter_is_repaired(shard):
+    def count():
+        while not stop.wait(0.005):
+            replies.append(shard.client.incr("busy"))
+
+    shard.damage("INCRBY busy 1000000")
+    stop, replies = threading.Event(), []
+    (thread := threading.Thread(target=count)).start()
+    try:
+        shard.undo("--timeout", "60s")
+    finally:
+        stop.set()
+        thread.join()
+    assert int(shard.client.get("busy")) == len(replies)
+
+
+def test_copy_of_the_files_repairs_only_keys_that_have_not_changed_since(shard, tmp_path):
+    shard.damage("INCR idle; INCR changed")
+    time.sleep(0.2)
+    shutil.copytree(shard.nodes.directory, copy := tmp_path / "copy")
+    shard.send("INCR changed")
+    assert "the files lack:\n  'changed'" in shard.undo("--timeout", "1s", directory=copy, status=1)
+    assert (shard.client.get("idle"), shard.client.get("changed")) == (None, b"2")
+
+
+def test_wrong_input_is_refused(shard, tmp_path):
+    shard.damage("SET a 1")
+    assert "no command" in shard.undo("--command", "DELL", status=2)
+    assert "no EXPIRE is selected" in shard.undo("--command", "expire")
+    assert "no readable AOF" in shard.undo(directory=tmp_path, status=1)
+    assert "reach back only" in shard.undo("--since", "1h", status=1)
+    assert "no time zone" in shard.undo("--since", "14:30:05", status=2)
+    assert "would change" in shard.undo("--since", shard.times[1].partition("T")[2], "--dry-run")
+    with start_cluster(tmp_path) as other:
+        assert "another cluster" in shard.undo(directory=other.directory, status=1)
+
+
+def test_writes_that_a_failover_has_dropped_do_not_count(tmp_path):
+    with start_cluster(tmp_path, 2) as nodes:
+        shard, replica = Shard(nodes), nodes.servers[1]
+        shard.damage("INCRBY n 100")
+        replica.until_caught_up(shard.server)
+        replica.execute("CONFIG", "SET", "masterauth", "wrong")
+        shard.send("CLIENT KILL TYPE replica; INCRBY n 10")
+        nodes.kill(0)
+        replica.execute("CLUSTER", "FAILOVER", "TAKEOVER")
+        replica.until(lambda: replica.client.cluster("INFO")["cluster_state"] == "ok", "serving")
+        shard.server = replica
+        shard.send("INCR n")
+        assert "n 10\n" not in shard.history("--match", "n")
+        shard.undo()
+        assert replica.client.get("n") == b"1"

@@ -1,0 +1,275 @@
+"""Runs of `undo`, with random selections of writes to every type of key.
+
+The model is a standalone server that gets the clients' own requests, without the selected ones. It shares neither the log
+nor the replay with the command.
+"""
+
+import re
+import signal
+import threading
+import time
+from contextlib import contextmanager
+from dataclasses import dataclass
+from fnmatch import fnmatchcase
+from itertools import count
+from random import Random
+
+import redis
+from redis.crc import key_slot
+
+from tests.support.faults.clocks import pass_second
+from tests.support.processes.polling import until
+from tests.system.restores.model import DAY_MS, Finding, now_ms
+from tests.system.restores.world import Cluster, Standalone
+
+TAGS = [next(tag for tag in count() if key_slot(b"%d" % tag) == slot) for slot in (7, 8192, 8233, 16000)]
+"""The two in the middle are in slots that move."""
+
+# K and L are keys, T is a text, N a small number, I a growing number and E an expiry time. A request that is marked with ?
+# has changed nothing if its reply is 0 or null. One that is marked with ! writes L too.
+KINDS = {
+    "string": ("GET K", "SET K T; SET K T PXAT E; APPEND K T; SETRANGE K N T; ?SETNX K T; ?COPY L K REPLACE; !RENAME L K"),
+    "counter": ("GET K", "INCRBY K N; INCRBY K N; DECRBY K N; SET K N; SET K T"),
+    "bitmap": ("GET K", "?BITOP OR K K L; SETBIT K I 1"),
+    "hash": ("HGETALL K; HPEXPIRETIME K FIELDS 1 1", "HSET K N T; HINCRBY K n N; ?HDEL K N; ?HPEXPIREAT K E FIELDS 1 1"),
+    "list": ("LRANGE K 0 -1", "RPUSH K T; RPUSH K T; LPUSH K T; ?LPOP K; ?LREM K 0 T; ?!LMOVE L K LEFT RIGHT; LSET K 1 T"),
+    "set": ("SORT K ALPHA", "?SADD K T; ?SADD K N; ?SREM K T; ?SUNIONSTORE K K L; ?!SMOVE L K T"),
+    "zset": ("ZRANGE K 0 -1 WITHSCORES", "ZINCRBY K N T; ?ZADD K CH N T; ?ZREM K T; ?GEOADD K CH N N T"),
+    "stream": ("XRANGE K - +; XPENDING K g", "XADD K I f T; XADD K I f T; XGROUP CREATE K g 0 MKSTREAM; ?XTRIM K MINID I"),
+    "hll": ("PFCOUNT K K", "?PFADD K I"),
+    "json": ("JSON.GET K", 'JSON.SET K $ {"n":0,"a":[]}; JSON.NUMINCRBY K .n N; JSON.ARRAPPEND K .a N'),
+    "array": ("ARGETRANGE K 0 9", "ARSET K N T"),
+    "bloom": ("BF.MEXISTS K a b c dd", "BF.RESERVE K 0.001 50; ?BF.INSERT K NOCREATE ITEMS T"),
+    "cuckoo": ("CF.MEXISTS K a b c dd", "CF.RESERVE K 500; CF.INSERT K NOCREATE ITEMS T"),
+    "cms": ("CMS.QUERY K a b c dd", "CMS.INITBYDIM K 50 3; CMS.INCRBY K T N"),
+    "topk": ("TOPK.COUNT K a b c dd", "TOPK.RESERVE K 5 500 5 0.9; TOPK.ADD K T"),
+    "tdigest": ("TDIGEST.MIN K; TDIGEST.MAX K", "TDIGEST.CREATE K; TDIGEST.ADD K I"),
+    "series": ("TS.RANGE K - +", "TS.ADD K I N"),
+    "vectors": ("VRANGE K - + -1", "?VADD K VALUES 2 N 1 I; ?VADD K VALUES 2 1 N I"),
+    "suggestions": ("FT.SUGLEN K", "FT.SUGADD K I 1"),
+}
+"""For each kind of key, the requests that read it, and those that write it."""
+_NEEDING_CREATION = frozenset(("stream", "json", "bloom", "cuckoo", "cms", "topk", "tdigest"))
+_GENERIC = ("?DEL K", "?PEXPIREAT K E", "?PERSIST K")
+
+
+@dataclass
+class Write:
+    """A request that has changed `keys`. Those of one transaction have the same `unit`."""
+
+    unit: int
+    phase: int
+    name: str
+    request: list
+    keys: list
+
+
+class UndoRun:
+    def __init__(self, world):
+        self.world, self.random = world, world.random
+        self.cluster = Cluster(world, has_replicas=world.chance(0.7), appendonly="yes", appendfsync="always")
+        self.reference = _connect(world, Standalone(world, "hashslot").primaries[0])
+        self.has_simple_writes = world.chance(0.5)
+        """Whether no write can cause a conflict, so that the run goes on after its first undo."""
+        kinds = sorted(KINDS.keys() - _NEEDING_CREATION if self.has_simple_writes else KINDS)
+        self.kinds = self.random.sample(kinds, self.random.choice((3, len(kinds))))
+        self.keys = [f"{kind}:{{{tag}}}:{number}" for kind in self.kinds for tag in TAGS for number in range(2)]
+        self.writes, self.starts, self.numbers, self.clients = [], [], count(1), {}
+        self.expiry_ms = now_ms() // DAY_MS * DAY_MS + 2 * DAY_MS
+
+    def connect(self, key):
+        server = self.cluster.find_owner(key.encode())
+        if server not in self.clients:
+            self.clients[server] = _connect(self.world, server)
+        return self.clients[server]
+
+    def write(self, random, *, is_concurrent=False):
+        """Send a random request or transaction, and note what has changed data."""
+        tag, unit, drafts = random.choice(TAGS), next(self.numbers), []
+        for _ in range(1 if is_concurrent else random.choice((1, 1, 1, 3))):
+            kind = random.choice(self.kinds)
+            templates = [*KINDS[kind][1].split("; ") * 3, *_GENERIC]
+            if is_concurrent or self.has_simple_writes:
+                templates = [each for each in templates if not {"L", "?LPOP", "LSET", "?SETNX"} & set(each.split())]
+                templates = [each for each in templates if (kind, each) != ("counter", "SET K T")]
+            if is_concurrent and random.random() < 0.98:  # Or these would soon remove all differences.
+                templates = [each for each in templates if not each.startswith(("?DEL", "SET K"))]
+            key, other = (f"{kind}:{{{tag}}}:{number}" for number in random.sample(range(2), 2))
+            values = {"K": key, "L": other, "T": random.choice(("a", "b", "c", "dd")), "N": random.randrange(1, 5)}
+            values |= {"I": next(self.numbers), "E": self.expiry_ms + random.randrange(9) * DAY_MS}
+            template = random.choice(templates)
+            request = [values.get(token, token) for token in template.lstrip("?!").split()]
+            name, keys = request[0].replace("GEOADD", "ZADD"), [key, other] if "!" in template else [key]
+            drafts.append((template, Write(unit, len(self.starts), name, request, keys)))
+        pipeline = self.connect(key).pipeline(transaction=len(drafts) > 1)
+        for _, write in drafts:
+            pipeline.execute_command(*write.request)
+        for (template, write), reply in zip(drafts, pipeline.execute(raise_on_error=False), strict=True):
+            is_idle = template.startswith("?") and reply in (0, None, [0], [-2])
+            if not is_idle and not isinstance(reply, Exception):
+                self.writes.append(write)
+
+    def write_phase(self):
+        """Write in seconds that no other phase has."""
+        self.starts.append(pass_second())
+        for _ in range(15 * len(self.kinds)):
+            self.write(self.random)
+
+    @contextmanager
+    def write_concurrently(self):
+        stop, random = threading.Event(), Random(self.random.random())
+
+        def keep_writing():
+            while not stop.wait(0.002):
+                self.write(random, is_concurrent=True)
+
+        (thread := threading.Thread(target=keep_writing)).start()
+        try:
+            yield
+            assert thread.is_alive()
+        finally:
+            stop.set()
+            thread.join()
+
+    # Events
+
+    def rewrite(self):
+        for server in self.cluster.nodes.servers:
+            server.execute("BGREWRITEAOF")
+        self.cluster.settle()
+
+    def move_slots(self):
+        self.world.note(self.cluster.move_slots(is_source=False))
+
+    def fail_over(self):
+        if self.cluster.can_fail_over:
+            self.cluster.fail_over()
+
+    def crash(self):
+        if self.cluster.can_fail_over:
+            self.cluster.replace_primary(self.random.randrange(2))
+        else:
+            self.cluster.restart()
+
+    def flush(self):
+        self.cluster.send_to_all("FLUSHALL")
+        self.writes += [Write(next(self.numbers), len(self.starts), "FLUSHALL", ["DEL", key], [key]) for key in self.keys]
+
+    EVENTS = (rewrite, move_slots, move_slots, fail_over, crash, flush)
+
+    # The model
+
+    def choose_selection(self):
+        """Return the options of a random selection, and the indexes of its writes."""
+        random = self.random
+        first = random.randrange(1, len(self.starts))
+        end = random.randrange(first + 1, min(first + 2, len(self.starts)) + 1)
+        names = sorted({write.name for write in self.writes if first <= write.phase < end})
+        names = random.sample(names, len(names) // 2 + 1) if self.world.chance(0.6) else []
+        pattern = random.choice(("*", "*", "*:0", f"*{{{random.choice(TAGS)}}}*", f"{random.choice(self.kinds)}:*"))
+        mode = random.choice(("whole", "keep", "split"))
+        units = {}
+        for index, write in enumerate(self.writes):
+            if first <= write.phase < end:
+                is_match = write.name in (names or [write.name]) and any(fnmatchcase(key, pattern) for key in write.keys)
+                units.setdefault(write.unit, {})[index] = is_match
+        decide = {"whole": any, "keep": all}.get(mode)
+        selected = {index for unit in units.values() for index in unit if (decide(unit.values()) if decide else unit[index])}
+        options = ["--since", self.starts[first - 1], "--until", self.starts[end - 1], "--match", pattern]
+        return [*options, "--transactions", mode, *(("--command", ",".join(names)) if names else ())], selected
+
+    def compute(self, omitted):
+        """Return the data that all writes but the `omitted` ones give, and the replies by index."""
+        self.reference.execute_command("FLUSHALL")
+        pipeline, indexes = self.reference.pipeline(transaction=False), sorted(set(range(len(self.writes))) - omitted)
+        for index in indexes:
+            pipeline.execute_command(*self.writes[index].request)
+        replies = dict(zip(indexes, map(repr, pipeline.execute(raise_on_error=False)), strict=True))
+        return {key: _read(self.reference, key) for key in self.keys}, replies
+
+    def undo(self, options, before, after):
+        """Undo until that succeeds, which must change the omitted writes from `before` to `after`.
+
+        Returns the options that take it back, or None if there are conflicts.
+        """
+        world, arguments = self.world, ["undo", self.cluster.address, self.cluster.nodes.directory, *options]
+        since = pass_second()
+        with self.write_concurrently():
+            if world.chance(0.4):
+                world.note("interrupt")
+                command = world.start(*arguments, "--yes")
+                until(lambda: "would change" in command.output or not command.is_running, "planned", 90, interval_s=0.002)
+                time.sleep(self.random.random() * 0.03)
+                command.stop(self.random.choice((signal.SIGINT, signal.SIGKILL)))
+            # A concurrent write can be a new conflict, which the next run knows from its start.
+            status = next((0 for _ in range(3) if world.run(*arguments, "--yes") == 0), 1)
+        if status and world.run(*arguments, "--yes"):
+            raise Finding("the undo fails without a fault")
+        if world.run(*arguments, "--dry-run") or re.search(r"[1-9]\d* keys? would change", world.commands[-1].output):
+            raise Finding("a repeated undo has more to do")
+        lists = re.findall(r"because (.*):\n((?:  .*\n)*)", world.commands[-1].output)
+        conflicts = {key for reason, text in lists if "as a whole" not in reason for key in re.findall("'(.*)'", text)}
+        (old, old_replies), (new, new_replies) = self.compute(before), self.compute(after)
+        for key in self.keys:
+            if (found := _read(self.connect(key), key)) != (expected := old[key] if key in conflicts else new[key]):
+                own = [(index in after, each.request) for index, each in enumerate(self.writes) if key in each.request]
+                raise Finding(f"{key} is {found} instead of {expected}, after {own[:40]}")
+        differing = [index for index, reply in new_replies.items() if old_replies.get(index, "") != reply]
+        if unfounded := {
+            key for key in conflicts if _get_tag(key) not in {_get_tag(self.writes[i].keys[0]) for i in differing}
+        }:
+            raise Finding(f"{unfounded} are conflicts, although all later writes have the same replies")
+        world.note(f"{sum(old[key] != new[key] for key in self.keys)} keys to change, {len(conflicts)} conflicts")
+        return None if conflicts else ["--since", since, "--until", pass_second(), "--command", "UNDO"]
+
+    def play(self):
+        world = self.world
+        self.write_phase()
+        for event in self.random.choices(self.EVENTS, k=self.random.randrange(1, 4)):
+            world.note(event.__name__)
+            event(self)
+            self.write_phase()
+        self.starts.append(pass_second())
+        omitted = set()
+
+        def count_changes(selected):
+            """Count up to five, so that the first selection wins that changes some keys."""
+            old, new = self.compute(omitted)[0], self.compute(omitted | selected)[0]
+            return min(5, sum(old[key] != new[key] for key in self.keys))
+
+        for _ in range(2):
+            options, selected = max((self.choose_selection() for _ in range(4)), key=lambda each: count_changes(each[1]))
+            if not (reverse := self.undo(options, omitted, omitted | selected)):
+                return
+            if world.chance(0.5):
+                assert world.run("history", self.cluster.nodes.directory, *reverse) == 0
+                if "No write matches" not in world.commands[-1].output:  # An undo that changes nothing leaves no trace.
+                    omitted |= selected
+                continue
+            world.note("undo the undo")
+            if not self.undo(reverse, omitted | selected, omitted):
+                return
+
+
+def _connect(world, server):
+    """Return a client of `server` that leaves replies as they are."""
+    client = world.enter_context(redis.Redis(server.host, server.port, protocol=2))
+    client.response_callbacks.clear()
+    return client
+
+
+def _get_tag(key):
+    return key.split(":")[1]
+
+
+def _read(client, key):
+    """Return the replies that show the value of `key`, and its expiry time in days, which MIGRATE does not change."""
+    pipeline = client.pipeline(transaction=False)
+    for request in ("PEXPIRETIME K", "TYPE K", *KINDS[key.partition(":")[0]][0].split("; ")):
+        pipeline.execute_command(*(key if token == "K" else token for token in request.split()))
+    expiry_ms, *replies = (
+        "error" if isinstance(each, Exception) else each for each in pipeline.execute(raise_on_error=False)
+    )
+    if key.startswith("hash"):
+        replies[1] = dict(zip(replies[1][::2], replies[1][1::2], strict=True))
+    return round(expiry_ms / DAY_MS), *replies
