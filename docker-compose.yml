@@ -89,8 +89,8 @@ services:
     ports: ["${HASHSLOT_ADDRESS:-127.0.0.1}:7005:7005"]
     volumes: ["node-5:/data"]
 
-  # Reads the nodes' volumes to undo a mistake (docs/recovery.md). Add the volume of each node that you add.
-  # docker compose run --rm restore hashslot cluster restore node-0:7000 /nodes --until 10m --existing replace
+  # Reads the nodes' volumes to find and undo a mistake (docs/recovery.md). deploy/add_shard adds those of new nodes.
+  # docker compose run --rm restore hashslot cluster history /nodes --since 15m
 
   restore:
     image: hashslot
@@ -106,6 +106,28 @@ services:
       - node-3:/nodes/node-3:ro
       - node-4:/nodes/node-4:ro
       - node-5:/nodes/node-5:ro
+
+  # docker compose --profile backup up --detach backup: a backup in ./backups every six hours, of which a week's are kept.
+
+  backup:
+    image: hashslot
+    pull_policy: never
+    profiles: [backup]
+    # Runs as the owner of ./backups. If Docker has created that for root, it first goes to the owner of this file.
+    entrypoint:
+      - sh
+      - -ec
+      - |
+        [ "$$(stat -c %u /backups)" != 0 ] || chown --reference=/docker-compose.yml /backups
+        exec chroot --userspec="$$(stat -c %u:%g /backups)" / "$$@"
+      - sh
+    command: [hashslot, cluster, backup, "node-0:7000", /backups, --every, 6h, --keep, "28"]
+    environment:
+      HASHSLOT_AUTH: ${HASHSLOT_PASSWORD:-}
+      SKIP_DROP_PRIVS: "yes"  # The owner may be root.
+    volumes: ["./backups:/backups", "./docker-compose.yml:/docker-compose.yml:ro"]
+    healthcheck: {disable: true}
+    restart: unless-stopped
 
   # docker compose --profile tls up --wait tls: six more nodes in one container, on ports 7100-7105, using TLS for all
   # connections. `docker compose cp tls:/data/tls/ca.crt .` fetches the CA certificate for clients.
@@ -135,19 +157,36 @@ services:
     restart: unless-stopped
     stop_grace_period: 90s  # `hashslot up` gives its nodes 60 seconds to shut down.
 
-  # docker compose --profile metrics up --wait: a dashboard on http://127.0.0.1:3000
+  # docker compose --profile metrics up --wait: a dashboard on http://127.0.0.1:3000, and alerts on port 9090
 
   redis-exporter:
-    image: oliver006/redis_exporter:v1.67.0
+    image: oliver006/redis_exporter:v1.90.0
     profiles: [metrics]
+    command: [--is-cluster]
     environment:
-      REDIS_ADDR: ""  # Prometheus names the target node in each scrape.
+      REDIS_ADDR: redis://node-0:7000  # Only to discover the nodes. Prometheus names the target node in each scrape.
       REDIS_PASSWORD: ${HASHSLOT_PASSWORD:-}
+    restart: unless-stopped
+
+  machine-exporter:
+    image: prom/node-exporter:v1.9.1
+    profiles: [metrics]
+    command:
+      - --collector.disable-defaults
+      - --collector.meminfo
+      - --collector.filesystem
+      - --collector.textfile
+      - --collector.textfile.directory=/backups
+    volumes: ["node-0:/data:ro", "./backups:/backups:ro"]  # It reports the disks of its mounts.
+    restart: unless-stopped
 
   prometheus:
     image: prom/prometheus:v3.1.0
     profiles: [metrics]
+    ports: ["127.0.0.1:9090:9090"]
+    restart: unless-stopped
     volumes:
+      - prometheus:/prometheus
       - ./deploy/metrics/prometheus.yml:/etc/prometheus/prometheus.yml:ro
       - ./deploy/metrics/alerts.yml:/etc/prometheus/alerts.yml:ro
 
@@ -158,12 +197,14 @@ services:
       GF_AUTH_ANONYMOUS_ENABLED: "true"  # No login: the port is published only on the loopback interface.
       GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/dashboards/hashslot.json
     ports: ["127.0.0.1:3000:3000"]
+    restart: unless-stopped
     volumes:
       - ./deploy/metrics/datasources.yml:/etc/grafana/provisioning/datasources/hashslot.yml:ro
       - ./deploy/metrics/dashboards.yml:/etc/grafana/provisioning/dashboards/hashslot.yml:ro
       - ./deploy/metrics/dashboard.json:/etc/dashboards/hashslot.json:ro
 
 volumes:
+  prometheus:
   tls:
   node-0:
   node-1:

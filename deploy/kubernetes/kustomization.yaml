@@ -7,6 +7,7 @@ resources:
   - statefulset.yaml
   - disruption-budget.yaml
   - network-policy.yaml
+  # - backup.yaml
 images:
   - name: hashslot
     newName: hashslot  # The name in your registry, such as registry.example.com/hashslot.

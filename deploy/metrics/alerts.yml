@@ -1,4 +1,5 @@
 # Alert rules for nodes that redis_exporter scrapes in the job `hashslot`, as in prometheus.yml.
+# Those for memory, disks and backups need node_exporter in the job `hashslot-machine`.
 groups:
   - name: hashslot
     rules:
@@ -71,3 +72,51 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has its data only in memory, because its directory has been deleted."
           description: Once another node has its data, stop the node and replace it.
+
+      - alert: HashslotNodeNotMonitored
+        expr: max(redis_cluster_known_nodes{job="hashslot"}) > count(up{job="hashslot"}) or absent(up{job="hashslot"})
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The cluster has nodes that Prometheus does not scrape, so the dashboard and the alerts miss them.
+          description: Start the node from which redis_exporter discovers the others, or add them to the targets.
+
+      - alert: HashslotMaxmemoryNear
+        expr: >-
+          redis_memory_used_bytes{job="hashslot"} > 0.85 * (redis_memory_max_bytes > 0)
+          and on (instance) redis_instance_info{maxmemory_policy="noeviction"}
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses over 85% of maxmemory, at which it will refuse writes."
+          description: Delete keys, raise maxmemory, or add a shard.
+
+      - alert: HashslotMemoryLow
+        expr: node_memory_MemAvailable_bytes{job="hashslot-machine"} / node_memory_MemTotal_bytes < 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The machine of {{ $labels.instance }} has less than 10% of its memory left."
+          description: Delete keys, set maxmemory, or add memory, before the kernel kills a node.
+
+      - alert: HashslotDiskLow
+        expr: >-
+          min by (instance, device) (node_filesystem_avail_bytes{job="hashslot-machine"} / node_filesystem_size_bytes) < 0.15
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk {{ $labels.device }} of {{ $labels.instance }} has less than 15% of its room left."
+          description: Enlarge it, or delete files, but none in appendonlydir.
+
+      # On Kubernetes, kube-state-metrics has the time. The alert also fires if no backup is known.
+      - alert: HashslotBackupOld
+        expr: >-
+          absent(
+            time() - hashslot_backup_timestamp_seconds < 13 * 3600
+            or time() - kube_cronjob_status_last_successful_time{cronjob="hashslot-backup"} < 13 * 3600
+          )
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: No backup has succeeded in the last 13 hours.
+          description: Start the scheduled backups, or see their log. Check that node_exporter runs.

@@ -4,13 +4,14 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from hashslot.admin import display
+from hashslot.admin.backup.past import format_time
 from hashslot.admin.remote.connection import AdminError
 from hashslot.admin.remote.remote_cluster import RemoteCluster
 from hashslot.client.options import ConnectOptions
 from hashslot.formats.host_port import HostPort
 from hashslot.formats.printing import echo
 from hashslot.health.observed import ObservedNode
-from hashslot.node.text.terminal import escape_text
+from hashslot.node.text.terminal import escape_text, format_arguments
 
 _NOT_SAVED = "(not saved to a configuration file, so a restart resets it)"
 
@@ -31,12 +32,20 @@ def call_all_nodes(seed: HostPort, options: ConnectOptions, command: Sequence[st
         if not targets:
             raise AdminError(f"the cluster has no {only}")
         replies = cluster.execute_on_each([member.id for member in targets], [command])
-        all_ok = True
+        is_slowlog = [token.upper() for token in command[:2]] == ["SLOWLOG", "GET"]
+        entries: list[tuple[Any, ...]] = []
         for member in sorted(targets, key=lambda member: (member.host.name, member.host.port)):
-            reply = replies[member.id][0]
-            all_ok = all_ok and not isinstance(reply, AdminError)
-            _print_reply(member, reply)
-    return all_ok
+            if isinstance(reply := replies[member.id][0], list) and is_slowlog:
+                entries += [(member.name, *entry[1:5]) for entry in reply]
+            else:
+                _print_reply(member, reply)
+    if is_slowlog:
+        rows = [
+            (format_time(time_s), f"{duration_us / 1000:,.1f}", node, format_arguments([client]), format_arguments(args))
+            for node, time_s, duration_us, args, client in sorted(entries, key=lambda entry: -entry[2])
+        ]
+        display.print_table(("time", "ms", "node", "client", "command"), rows, right=("ms",))
+    return not any(isinstance(reply, AdminError) for (reply,) in replies.values())
 
 
 def _print_reply(member: ObservedNode, reply: Any) -> None:

@@ -21,20 +21,24 @@ from tests.support.processes.up import is_alive
 from tests.support.tools import ROOT, skip_or_fail
 
 pytestmark = pytest.mark.real
-UNIT = (ROOT / "deploy/systemd/hashslot.service").read_text().replace("/opt/hashslot/bin", str(Path(sys.executable).parent))
+UNITS = {
+    path.name: path.read_text().replace("/opt/hashslot/bin", str(Path(sys.executable).parent))
+    for path in (ROOT / "deploy/systemd").iterdir()
+}
 
 
-def read_service(directory):
+def read_service(directory, name="hashslot.service"):
     parser = configparser.ConfigParser(interpolation=None)
-    parser.read_string(UNIT.replace("${STATE_DIRECTORY}", str(directory)))
+    parser.read_string(UNITS[name].replace("${STATE_DIRECTORY}", str(directory)))
     return parser["Service"]
 
 
-def test_systemd_accepts_the_unit_without_a_remark(tmp_path):
+def test_systemd_accepts_the_units_without_a_remark(tmp_path):
     if not shutil.which("systemd-analyze"):
         skip_or_fail("systemd-analyze is missing: apt-get install systemd")
-    (unit := tmp_path / "hashslot.service").write_text(UNIT)
-    result = subprocess.run(["systemd-analyze", "verify", unit], capture_output=True, text=True, check=False)
+    for name, text in UNITS.items():
+        (tmp_path / name).write_text(text)
+    result = subprocess.run(["systemd-analyze", "verify", *tmp_path.iterdir()], capture_output=True, text=True, check=False)
     assert (result.returncode, result.stdout + result.stderr) == (0, "")
 
 
@@ -72,6 +76,9 @@ def test_service_notifies_when_it_serves_and_survives_a_reload_a_stop_and_a_cras
     assert process.returncode == 0 and not any(is_listening(port + node) for node in range(6))
     with run_service() as (process, client):
         assert client.incr("starts") == 2
+        backup = read_service(tmp_path / "backups", "hashslot-backup.service")["ExecStart"]
+        subprocess.run(shlex.split(backup.replace("/var/lib/hashslot", str(tmp_path / "state"))), check=True)
+        assert len(list(tmp_path.glob("backups/*/manifest.json"))) == 1
         process.kill()
     with run_service() as (process, client):
         assert client.incr("starts") == 3

@@ -32,7 +32,7 @@ RUN_ELSEWHERE = {
     "docs/containers.md": {
         "compose": "tests/deploy/containers/compose.py",
         **dict.fromkeys(
-            ("add-shard", "del-shard", "upgrade", "accept-password", "finish-password"),
+            ("add-shard", "del-shard", "upgrade", "accept-password", "finish-password", "backups", "restore-backup"),
             "tests/deploy/containers/test_compose_changes.py",
         ),
         "server-image": "tests/deploy/containers/conftest.py",
@@ -42,7 +42,8 @@ RUN_ELSEWHERE = {
     "docs/experiments.md": {"measure": "tests/hashslot/experiments/test_runner.py"},
     "docs/install.md": {"install": "tests/system/packaging/test_readme.py"},
     "docs/kubernetes.md": dict.fromkeys(
-        ("install", "check", "restart", "replace-volume", "scale", "add-nodes"), "tests/deploy/kubernetes/test_kubernetes.py"
+        ("install", "check", "restart", "replace-volume", "scale", "add-nodes", "backup"),
+        "tests/deploy/kubernetes/test_kubernetes.py",
     ),
     "docs/moving-in.md": dict.fromkeys(
         ("plan", "test", "start", "check", "follow", "switch"), "tests/system/manual/test_moving_in.py"
@@ -50,8 +51,8 @@ RUN_ELSEWHERE = {
     "docs/outgrowing.md": dict.fromkeys(("end-sync", "outgrow"), "tests/system/interop/test_rolling_replacement.py"),
     "docs/plan.md": dict.fromkeys(("record", "plan", "tag", "replay"), "tests/hashslot/plan/test_documentation.py"),
     "docs/recovery.md": {
-        "undo": "tests/system/manual/test_undo.py",
-        "undo-in-compose": "tests/deploy/containers/test_compose_changes.py",
+        **dict.fromkeys(("history", "undo", "restore"), "tests/system/manual/test_undo.py"),
+        **dict.fromkeys(("history-in-compose", "undo-in-compose"), "tests/deploy/containers/test_compose_changes.py"),
     },
     "docs/running.md": dict.fromkeys(("host", "join-hosts"), "tests/system/manual/test_three_hosts.py"),
     "docs/scripts.md": {"debugger": "tests/system/clients/test_documented_sessions.py"},

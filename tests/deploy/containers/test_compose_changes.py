@@ -6,15 +6,14 @@ import re
 import shutil
 import subprocess
 import sys
-import time
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import pytest
 import redis
 
-from hashslot.admin.backup.past import format_time
 from tests.support.certificates import create_certificates
+from tests.support.faults.clocks import pass_second
 from tests.support.manual import blocks, shell_blocks
 from tests.support.processes.polling import until
 from tests.support.tools import IN_CI, ROOT, skip_or_fail
@@ -45,6 +44,7 @@ class Checkout:
         self.file = directory / "docker-compose.yml"
         self.file.write_text((ROOT / "docker-compose.yml").read_text())
         self.edit("context: .", f"context: {ROOT}")
+        shutil.copytree(ROOT / "deploy", directory / "deploy", ignore=shutil.ignore_patterns("*.py", "__pycache__"))
         self.client_options = {}
 
     def edit(self, old, new):
@@ -56,9 +56,7 @@ class Checkout:
         (self.directory / ".env").write_text("".join(f"{name}={value}\n" for name, value in variables.items()))
 
     def paste_services(self):
-        services, volumes = next(blocks(PAGE, "yaml")).split("\nvolumes:\n")
-        self.edit("\nservices:\n", f"\n{services}\n")
-        self.edit("\nvolumes:\n", f"\nvolumes:\n{volumes}")
+        self.run("deploy/add_shard --edit-only node-6 node-7")
 
     def run(self, script):
         environment = {name: value for name, value in os.environ.items() if not name.startswith("HASHSLOT_")}
@@ -99,7 +97,7 @@ def checkout(engine, base, tmp_path):
     copy = Checkout(tmp_path)
     yield copy
     print(copy.run("docker compose logs --tail 40"))
-    copy.run("docker compose kill; docker compose down --volumes --remove-orphans")
+    copy.run("docker compose kill; docker compose --profile backup down --volumes --remove-orphans")
 
 
 class Writer:
@@ -163,7 +161,6 @@ def test_applications_do_not_notice_a_new_shard_an_upgrade_and_a_removal(checkou
     checkout.run(COMMANDS["compose"])
     checkout.write_data()
     with write_on_host(checkout) as outside, write_in_container(checkout, engine, client_image) as inside:
-        checkout.paste_services()
         checkout.run(COMMANDS["add-shard"])
         checkout.assert_serves_data(shards=4)
 
@@ -232,8 +229,6 @@ def test_applications_do_not_notice_a_new_password_although_its_rotation_is_inte
         return accepted
 
     old = "old $ecret #1"
-    (checkout.directory / "deploy").mkdir()
-    shutil.copy(ROOT / "deploy" / "rotate_password", checkout.directory / "deploy")
     checkout.set_variables(HASHSLOT_SYNC="true", HASHSLOT_PASSWORD=f"'{old}'")
     checkout.client_options = {"password": old}
     checkout.run(COMMANDS["compose"])
@@ -360,13 +355,34 @@ def test_client_in_a_container_finds_the_nodes_when_all_have_new_addresses(check
         writer.assert_loses_nothing()
 
 
-def test_restore_service_undoes_a_flushall(checkout):
+def test_added_shard_is_covered_by_history_undo_and_backups(checkout):
+    def list_backups():
+        return sorted(checkout.directory.glob("backups/*/manifest.json"))
+
+    checkout.set_variables(HASHSLOT_PASSWORD="secret")
+    checkout.client_options = {"password": "secret"}
     checkout.run(COMMANDS["compose"])
+    checkout.run(COMMANDS["add-shard"])
     checkout.write_data()
-    second = int(time.time()) + 1
-    until(lambda: time.time() > second, "the next second")
+    since = pass_second()
+    with checkout.connect() as client:
+        client.delete(*DATA)
+    end = pass_second()
+    recovery = {block.marker: block.text for block in shell_blocks("docs/recovery.md")}
+    assert re.search(r"DEL +\| key:\*", checkout.run(recovery["history-in-compose"]))
+    undo = recovery["undo-in-compose"].replace("14:30:05Z", since).replace("14:30:17Z", end).replace("order:", "key:")
+    checkout.run(f"{undo.rstrip()} --yes")
+    checkout.assert_serves_data(shards=4)
+
+    os.chown(checkout.file, 1234, 1234)
+    checkout.run(COMMANDS["backups"])
+    (manifest,) = until(list_backups, "a backup", 90, details=lambda: checkout.run("docker compose logs backup"))
+    assert {path.stat().st_uid for path in (manifest.parent, *manifest.parent.iterdir())} == {1234}
+    assert sum(shard["keys"]["0"] for shard in json.loads(manifest.read_text())["shards"]) == len(DATA)
+    checkout.run("docker compose restart backup")
     with checkout.connect() as client:
         client.flushall()
-    (undo,) = [block.text for block in shell_blocks("docs/recovery.md") if block.marker == "undo-in-compose"]
-    checkout.run(undo.replace("10m", format_time(second)))
-    checkout.assert_serves_data(shards=3)
+    (restore,) = [block.text for block in shell_blocks(PAGE) if block.marker == "restore-backup"]
+    checkout.run(restore.replace("2027-01-05T120000Z", manifest.parent.name).rstrip() + " --yes")
+    checkout.assert_serves_data(shards=4)
+    assert list_backups() == [manifest]

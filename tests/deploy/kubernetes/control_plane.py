@@ -20,7 +20,7 @@ CORE = f"/api/v1/namespaces/{NAMESPACE}"
 CONTEXT = "test"
 _URL = "https://127.0.0.1:6443"
 _SERVICE_NETWORK = "10.96.0.0/24"
-_CONTROLLERS = "statefulset,disruption,endpointslice,serviceaccount,persistentvolume-binder,pvc-protection"
+_CONTROLLERS = "statefulset,job,disruption,endpointslice,serviceaccount,persistentvolume-binder,pvc-protection"
 
 
 class ControlPlane:

@@ -348,6 +348,13 @@ def test_crashed_primary_with_a_new_volume_rejoins_as_a_replica_of_its_successor
     assert_data_is_complete(pods)
 
 
+def test_job_of_the_cronjob_backs_up_all_keys(api: ControlPlane, pods: Pods) -> None:
+    api.kubectl("apply", "--validate=strict", "-f", "deploy/kubernetes/backup.yaml")
+    run_documented(api, "backup")
+    assert re.search(rf"The backup in /backups/20\S+ is complete: {len(DATA)} keys", api.kubectl("logs", "job/first-backup"))
+    api.kubectl("delete", "pods", "--selector=job-name=first-backup")
+
+
 def test_added_pods_join_as_a_new_shard(api: ControlPlane, pods: Pods) -> None:
     run_documented(api, "scale")
     wait_until_started(pods, 8)

@@ -117,6 +117,18 @@ def test_call_runs_the_command_on_all_selected_nodes(mixed: NamedPrimaries) -> N
     run("set-timeout", mixed.r, 2000)
 
 
+def test_call_merges_the_slow_logs_into_one_table(mixed: NamedPrimaries) -> None:
+    run("call", mixed.r, "CONFIG", "SET", "slowlog-log-slower-than", 0)
+    run("call", mixed.r, "ECHO", "a b\x1b")
+    heading, _, *lines = run("call", mixed.r, "slowlog", "get", 100).output.strip().splitlines()
+    run("call", mixed.r, "CONFIG", "SET", "slowlog-log-slower-than", 10_000)
+    rows = [[cell.strip() for cell in line.split(" | ")] for line in lines]
+    assert heading.replace("|", "").split() == ["time", "ms", "node", "client", "command"]
+    assert len({row[2] for row in rows if row[4] == 'ECHO "a b\\x1b"'}) == 4
+    durations = [float(row[1].replace(",", "")) for row in rows]
+    assert durations == sorted(durations, reverse=True)
+
+
 def test_invalid_arguments_and_impossible_requests_give_one_line_errors(mixed: NamedPrimaries) -> None:
     assert "connection refused" in run("check", "127.0.0.1:1", status=1).stderr
     assert "is not HOST:PORT" in run("check", "nonsense", status=2).stderr
