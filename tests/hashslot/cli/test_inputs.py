@@ -63,18 +63,19 @@ REQUIRED_VALUES = {"address": "{port}", "node": "{port}", "directory": "new", "p
 REQUIRED_OPTIONS = {
     "cluster reshard": "--slots 1",
     "cluster create": "--allow-few",
+    "cluster undo": "--since 2m --until 1m",
     "lab": "--json",
     "scale": "--shards 1",
 }
 LOCAL_COMMANDS = ("down", "logs", "restart", "scale", "status")
 """Their address chooses among the user's own servers. Only `status` logs in, which test_running.py covers."""
-WRITING_COMMANDS = ("cli:cluster", "cluster call:", "cluster restore:", "lab:", "verify:")
+WRITING_COMMANDS = ("cli:cluster", "cluster call:", "cluster restore:", "cluster undo:", "lab:", "verify:")
 
 
 def build_command_line(path, command, chosen):
     words = [path, REQUIRED_OPTIONS.get(path, "")]
     for param in command.params:
-        if param is chosen or param.required:
+        if param is chosen or (param.required and param.opts[0] not in words[1]):
             if isinstance(param, click.Option):
                 words.append(param.opts[0])
             words.append((URL_SPELLINGS if param is chosen else REQUIRED_VALUES)[param.type.name])
@@ -295,6 +296,10 @@ DIRECTORIES = {
     "restart:directory": FileUse(STARTED + "restart --dir {} --dry-run", "data", "has no replica"),
     "down:directory": FileUse(STARTED + "down --dir {} && ! hashslot status $PORT", "data", "Stopped"),
     "cluster check:local_directory": FileUse(STARTED + "cluster check --dir {}", "data", "16,384"),
+    "cluster history:paths": FileUse(STARTED + "cluster history {}", "data", "No write matches"),
+    "cluster undo:paths": FileUse(
+        STARTED + "cli $PORT BLPOP empty 3; hashslot cluster undo $PORT {} --since 2s --until 1s", "data", "Selected writes"
+    ),
     "cli:directory": FileUse(STARTED + "cli --dir {} PING", "data", "PONG"),
     "cli:cacertdir": FileUse("cli --tls --cert cert --key key --cacertdir {} $TLS_PORT PING", "trusted", "PONG"),
     "cluster info:cacertdir": FileUse(
@@ -303,7 +308,7 @@ DIRECTORIES = {
 }
 OTHER_TEXT = re.compile(
     r".*:(password|user|tags|names|figure)|cluster call:words|cluster reshard:ranges|plan:accept|verify:faults"
-    r"|cluster restore:(patterns|prefixes|until)"
+    r"|cluster restore:(patterns|prefixes|until)|cluster (history|undo):(patterns|commands|arguments|since|until)"
     r"|cluster (?!check:).*:local_directory"  # All subcommands share the option of `check`.
     r"|up:bind|lab:page|cli:(host|socket_path|sni|name|stdin_tag|pattern|element_delimiter|reply_delimiter)"
 )
