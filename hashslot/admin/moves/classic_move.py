@@ -12,6 +12,7 @@ import threading
 from collections import deque
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
+from itertools import islice
 
 from hashslot.admin.interrupt import InterruptHandler
 from hashslot.admin.moves.key_mover import KeyMover, MigrateOptions
@@ -35,7 +36,8 @@ MAX_WORKERS = 8
 _POLL_S = 0.2
 _TIGHT_MARGIN = 2.0
 """Memory is tight if the target has no room for this many times the estimated size of the keys."""
-_SETSLOT_TIMEOUT_S = 1.0
+_SETSLOT_ATTEMPTS, _SETSLOT_RETRY_S = 10, 0.15
+"""Attempts are counted, and not timed, because Valkey waits two seconds for its replicas before it refuses."""
 _BATCH_SAMPLE_KEYS = 1000
 _BUFFER_BYTES = 1 << 20
 """The most memory that is set aside for the target's input buffer, which holds the same keys once more."""
@@ -222,7 +224,7 @@ def send_setslot(connection: AdminConnection, slots: Sequence[int], *args: Comma
 
     Raises: ErrorReply if the node refuses one.
     """
-    for _ in poll(_SETSLOT_TIMEOUT_S):
+    for _ in islice(poll(interval_s=_SETSLOT_RETRY_S), _SETSLOT_ATTEMPTS):
         replies = connection.execute_many(_build_setslot_commands(slots, *args))
         refused = {slot: reply for slot, reply in zip(slots, replies, strict=True) if isinstance(reply, ErrorReply)}
         raise_first_error(reply for reply in refused.values() if not _is_temporary(reply))
