@@ -461,6 +461,7 @@ class Node:
 
     def drop_slots(self, slots: Sequence[int]) -> None:
         """Hide the keys of `slots`, which another node owns now, and delete them, saving any that were not handed over."""
+        self.aof.roles.record_role()  # Otherwise the first deletions would pass for writes to this node's slots.
         self.migrations.cleaner.discard_slots(slots, DiscardCause.CLAIM)
 
     def _on_full_sync_loaded(self, records: RecordLoader) -> None:

@@ -230,6 +230,9 @@ class UndoRun:
             event(self)
             self.write_phase()
         self.starts.append(pass_second())
+        assert world.run("history", self.cluster.nodes.directory, "--command", "UNLINK") == 0
+        if "No write matches" not in world.commands[-1].output:
+            raise Finding("the history has writes that no client has made")
         omitted = set()
 
         def count_changes(selected):

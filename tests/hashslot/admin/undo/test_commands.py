@@ -218,3 +218,18 @@ def test_writes_that_a_failover_has_dropped_do_not_count(tmp_path):
         assert "n 10\n" not in shard.history("--match", "n")
         shard.undo()
         assert replica.client.get("n") == b"1"
+
+
+def test_keys_that_an_atomic_migration_has_moved_are_repaired_and_restored(tmp_path):
+    settings, slots = {"appendonly": "yes"}, [(0, 16382), (16383, 16383)]
+    with ProcessCluster(tmp_path, ["hashslot"] * 2, primaries=2, slots=slots, settings=settings) as nodes:
+        shard, target = Shard(nodes), nodes.servers[1]
+        shard.send("SET {b}1 1; SET {b}2 1")
+        shard.damage("INCRBY {b}1 100; INCRBY {b}2 100")
+        run("reshard", shard.server.address, "--ranges", "3300", "--to", nodes.ids[1], "--method", "atomic", "--yes")
+        moved = pass_second()
+        assert "UNLINK" not in shard.history()
+        shard.undo()
+        assert target.client.mget("{b}1", "{b}2") == [b"1", b"1"]
+        run("restore", target.address, nodes.directory, "--until", moved, "--existing", "replace", "--yes")
+        assert target.client.mget("{b}1", "{b}2") == [b"101", b"101"]
