@@ -9,7 +9,7 @@ import asyncio
 import tempfile
 import time
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, closing
 from itertools import batched, islice
 from pathlib import Path
@@ -53,13 +53,15 @@ class Undo(ExitStack):
         self._primaries, self._directories, self._selection = primaries, directories, selection
         self._pending: set[bytes] = set()
         """The keys whose two replays differed when they were last compared, and which have not been replaced since."""
+        self._unlogged: set[bytes] = set()
+        """The keys, pending or not, for which the AOF does not yet show this undo. A later undo would disregard it there."""
         self._conflicts: dict[bytes, str] = {}
         self._live_states: dict[bytes, DumpedKey] = {}
         """The cluster's own encodings of actual states."""
         self._replaced: set[bytes] = set()
 
     def plan(self, *, lists_all: bool) -> bool:
-        """Replay, and print what would change, with all conflicts if it `lists_all`. Return whether anything would."""
+        """Replay, and print what would change, with all conflicts if it `lists_all`. Return whether work remains."""
         recorded = tuple(record.node for each in self._directories for record in read_roles(each) if record.node)
         cluster = self._primaries.cluster
         if cluster is None or not any(node.startswith(recorded) for node in cluster.observed.members):
@@ -78,13 +80,16 @@ class Undo(ExitStack):
         with show_progress("Replaying the writes", None) as advance:
             self._log: WriteLog = self.enter_context(WriteLog(self._directories, start_s, slots, advance))
             self._catch_up()
+        self._unlogged = {key for key in replay.affected - self._conflicts.keys() if not scope.is_done(key)}
         overwritten = dict.fromkeys(replay.overwritten - self._pending, "of a later write to the value as a whole")
         _print_conflicts(overwritten | self._conflicts, lists_all=lists_all)
         echo(f"{format_count(len(self._pending), 'key')} would change.")
         if samples := [(key, change) for key in islice(self._pending, _SAMPLES) if (change := replay.find_change(key))]:
             rows = [(quote_key(key), now.describe(later), later.describe(now)) for key, (now, later) in sorted(samples)]
             display.print_table(("key", "now", "afterwards"), rows)
-        return bool(self._pending)
+        elif self._unlogged:
+            echo("The undo would only be logged, so that a later one does not bring these writes back.")
+        return bool(self._pending or self._unlogged)
 
     def _find_scope(self) -> tuple[int, UndoScope]:
         """Return the second from which to replay, and the scope. A flush or an earlier undo needs another reading."""
@@ -146,6 +151,7 @@ class Undo(ExitStack):
         self._pending -= touched
         self._pending.update(filter(replay.find_change, touched & replay.affected))
         self._pending = (self._pending & replay.affected) - self._conflicts.keys()
+        self._unlogged = (self._unlogged & replay.affected) - self._conflicts.keys()
 
     def run(self) -> WriteSelection:
         """Replace the keys, and print the result. Return the selection of these replacements."""
@@ -156,7 +162,7 @@ class Undo(ExitStack):
         deadline, is_confirmed = Deadline(primaries.connect_options.timeout_s), True
         for _ in poll(deadline, _RETRY_S):
             self._catch_up()
-            if not self._pending and is_confirmed:
+            if not self._pending and not self._unlogged and is_confirmed:
                 break
             if self._replace_pending():
                 deadline.extend()
@@ -168,23 +174,24 @@ class Undo(ExitStack):
         require_same_primaries(primaries, run_ids)
         echo(f"Replaced {format_count(len(self._replaced), 'key')}.")
         left = {key: reason for key, reason in self._conflicts.items() if key not in planned_conflicts}
-        left |= dict.fromkeys(self._pending, f"{CHANGED_MEANWHILE}, or one that the files lack")
+        left |= dict.fromkeys(self._pending | self._unlogged, f"{CHANGED_MEANWHILE}, or one that the files lack")
         if left:
             _print_conflicts(left, lists_all=False)
             raise AdminError("those keys are unchanged. Pause their writers if they are busy, and give current files")
         return WriteSelection(start_s, int(time.time()) + 1, commands=(UNDO,))
 
     def _replace_pending(self) -> bool:
-        """Try once to replace the pending keys. Return whether any was replaced."""
-        by_slot: defaultdict[int, defaultdict[bytes, list[bytes]]] = defaultdict(lambda: defaultdict(list))
-        for key in self._pending:
-            by_slot[key_slot(key)][self._replay.groups.get(key)[0]].append(key)
+        """Try once to replace the pending keys, and to log the others. Return whether that has succeeded for any."""
+        by_slot: defaultdict[int, defaultdict[bytes, set[bytes]]] = defaultdict(lambda: defaultdict(set))
+        for key in self._pending | self._unlogged:
+            by_slot[key_slot(key)][self._replay.groups.get(key)[0]].add(key)
         marker, has_replaced = msgspec.msgpack.encode(self._selection), False
         for slots in batched(by_slot, _SLOTS_PER_PIPELINE, strict=False):
             groups = [(slot, list(map(self._build_group, by_slot[slot].values()))) for slot in slots]
             replaced, found = replace_groups(self._primaries, groups, marker)
-            self._replaced.update(replaced)
+            self._replaced.update(self._pending.intersection(replaced))
             self._pending.difference_update(replaced)
+            self._unlogged.difference_update(replaced)
             has_replaced |= bool(replaced)
             for key, state in found.items():
                 if state.is_equivalent(self._replay.actual.read(key)):
@@ -193,10 +200,14 @@ class Undo(ExitStack):
                     self._pending.discard(key)
         return has_replaced
 
-    def _build_group(self, keys: Iterable[bytes]) -> Group:
+    def _build_group(self, keys: set[bytes]) -> Group:
         """Return the replacements of `keys`."""
         actual, wanted = self._replay.actual, self._replay.wanted
-        return [Replacement(key, self._live_states.get(key) or actual.read(key), wanted.read(key)) for key in keys]
+        changes = [
+            Replacement(key, self._live_states.get(key) or actual.read(key), wanted.read(key))
+            for key in keys & self._pending
+        ]
+        return changes + list(map(Replacement, keys - self._pending))
 
 
 def _print_conflicts(reasons: Mapping[bytes, str], *, lists_all: bool) -> None:

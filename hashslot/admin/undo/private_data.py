@@ -115,6 +115,10 @@ class PrivateData:
         for request in requests:
             self.run(request)
 
+    def has(self, key: bytes) -> bool:
+        """Return whether `key` exists."""
+        return self._peek(key)[0] is not None
+
     def read(self, key: bytes) -> DumpedKey:
         """Return the state of `key`."""
         value, expiry_ms, _ = self._peek(key)

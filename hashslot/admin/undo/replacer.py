@@ -1,7 +1,8 @@
 """Replace keys in a running cluster, each only if it still has a given state. Performs I/O.
 
 A script compares and replaces, so no client's write can come between. It first sets and deletes a key whose value is the
-undo's selection. In the AOF, that marks the rest of its transaction as part of this undo.
+undo's selection. In the AOF, that marks the rest of its transaction as part of this undo. The name of a key that needs no
+change is pushed to that key, so that the AOF shows every key that the undo has dealt with.
 """
 
 import hashlib
@@ -18,19 +19,24 @@ _SCRIPT = """
 local differing, is_blocked, is_marked = {}, {}, false
 for i = 2, #KEYS do
   local group, sha1, expiry = unpack(ARGV, 5 * i - 8, 5 * i - 6)
-  local payload, found_expiry = redis.call('DUMP', KEYS[i]) or '', math.max(0, redis.call('PEXPIRETIME', KEYS[i]))
-  if redis.sha1hex(payload) ~= sha1 or found_expiry ~= tonumber(expiry) then
-    is_blocked[group] = true
-    table.insert(differing, {KEYS[i], payload, found_expiry})
+  if sha1 ~= '' then
+    local payload, found_expiry = redis.call('DUMP', KEYS[i]) or '', math.max(0, redis.call('PEXPIRETIME', KEYS[i]))
+    if redis.sha1hex(payload) ~= sha1 or found_expiry ~= tonumber(expiry) then
+      is_blocked[group] = true
+      table.insert(differing, {KEYS[i], payload, found_expiry})
+    end
   end
 end
 for i = 2, #KEYS do
-  local group, _, _, payload, expiry = unpack(ARGV, 5 * i - 8, 5 * i - 4)
+  local group, sha1, _, payload, expiry = unpack(ARGV, 5 * i - 8, 5 * i - 4)
   if not is_blocked[group] then
     if not is_marked then
       is_marked = redis.call('SET', KEYS[1], ARGV[1]) and redis.call('DEL', KEYS[1])
     end
-    if payload == '' then
+    if sha1 == '' then
+      redis.call('RPUSH', KEYS[1], KEYS[i])
+      redis.call('DEL', KEYS[1])
+    elseif payload == '' then
       redis.call('DEL', KEYS[i])
     else
       redis.call('RESTORE', KEYS[i], expiry, payload, 'REPLACE', 'ABSTTL')
@@ -45,11 +51,11 @@ _BYTES_PER_KEY = 256
 
 
 class Replacement(NamedTuple):
-    """A key with the state that it must have, and its new one."""
+    """A key with the state that it must have, and its new one. Without a change, it is only named in the AOF."""
 
     key: bytes
-    expected: DumpedKey
-    wanted: DumpedKey
+    expected: DumpedKey = DumpedKey(b"", 0)
+    wanted: DumpedKey = DumpedKey(b"", 0)
 
 
 Group = list[Replacement]
@@ -100,5 +106,6 @@ def _build_request(slot: int, groups: Sequence[Group], marker: bytes) -> list[Co
     for number, group in enumerate(groups):
         for key, expected, wanted in group:
             keys.append(key)
-            arguments += number, hashlib.sha1(expected.payload).hexdigest(), expected.expiry_ms, *wanted
+            sha1 = "" if expected == wanted else hashlib.sha1(expected.payload).hexdigest()
+            arguments += number, sha1, expected.expiry_ms, *wanted
     return ["EVAL", _SCRIPT, len(keys), *keys, marker, *arguments]

@@ -3,10 +3,13 @@
 An undo's own writes are in the log too, with its selection. They are never replayed as changes. Instead, the writes that
 an earlier undo has taken back stay out, unless that undo has itself been taken back. So a repeated undo finds nothing left
 to do, and undos with different selections add up.
+
+An earlier undo counts only for the keys that it has logged. Those do not include its conflicts, or the keys that it had not
+reached when it was interrupted.
 """
 
-from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Container, Iterable, Sequence
 from functools import cache
 
 import msgspec
@@ -73,21 +76,24 @@ class UndoScope:
         self._dependencies = KeyGroups()
         self._undos: dict[WriteSelection, tuple[int, int]] = {}
         """The first and the last second in which each earlier undo has written."""
+        self._undos_by_key: defaultdict[bytes, list[tuple[int, WriteSelection]]] = defaultdict(list)
+        """The second and the selection of each of their writes."""
         for transaction in transactions:
             is_in_time = transaction.second < selection.until_s
             if is_in_time and any(flags := selection.select(transaction)):
                 self._add_selected(transaction, flags)
-            if transaction.undo:
-                seconds = (transaction.second, *self._undos.get(earlier := decode_selection(transaction.undo), ()))
+            if transaction.undo and (earlier := decode_selection(transaction.undo)).since_s >= earliest_s:
+                seconds = (transaction.second, *self._undos.get(earlier, ()))
                 self._undos[earlier] = min(seconds), max(seconds)
+                for write in transaction.writes:
+                    self._undos_by_key[write.keys[0]].append((transaction.second, earlier))
             for write in transaction.writes:
                 if write.sources or len(write.keys) > 1:
                     self._dependencies.link([*write.keys, *write.sources])
                 if flushed and is_in_time:
                     self._selected_keys.update(filter(selection.matches_key, write.keys))
         self.keys: set[bytes] = set()
-        newest_first = sorted(self._undos.items(), key=lambda item: item[1][1], reverse=True)
-        self._undos = {earlier: seconds for earlier, seconds in newest_first if earlier.since_s >= earliest_s}
+        self._undos = dict(sorted(self._undos.items(), key=lambda item: item[1][1], reverse=True))
         self.add_keys(self._selected_keys)
 
     def _add_selected(self, transaction: LoggedTransaction, flags: list[bool]) -> None:
@@ -102,14 +108,18 @@ class UndoScope:
                 self.counts[write.name] += 1
                 self._selected_keys.update(write.keys)
 
-    def _list_holding(self, key: bytes) -> list[WriteSelection]:
-        """Return this selection, and those of the earlier undos that no later one among them takes back for `key`."""
-        holding = [self.selection]
-        for earlier, (_, last_s) in self._undos.items():
-            replacement = LoggedTransaction(last_s, 0, [Write(UNDO, [], [key])])
+    def _list_holding(self, key: bytes, *, counts_all: bool = False) -> list[WriteSelection]:
+        """Return this selection, and those of the earlier undos of `key` that no later one among them takes back."""
+        holding, undos = [self.selection], self._undos_by_key.get(key, [])[::-1]
+        for second, earlier in [(last_s, each) for each, (_, last_s) in self._undos.items()] if counts_all else undos:
+            replacement = LoggedTransaction(second, 0, [Write(UNDO, [], [key])])
             if not any(later.select(replacement)[0] for later in holding):
                 holding.append(earlier)
         return holding
+
+    def is_done(self, key: bytes) -> bool:
+        """Return whether an earlier run of this undo has dealt with `key`, and still holds."""
+        return self.selection in self._list_holding(key)[1:]
 
     def add_keys(self, keys: Iterable[bytes]) -> None:
         """Add `keys` to those to replay, with all that some command has used together with them."""
@@ -127,12 +137,15 @@ class UndoScope:
         )
         return self._undos[self.selection][0] if is_continued else now_s
 
-    def find_omitted(self, transaction: LoggedTransaction) -> list[bool]:
-        """Return for each write of `transaction` whether this undo or an earlier one takes it back."""
+    def find_omitted(self, transaction: LoggedTransaction, missed: Container[bytes]) -> list[bool]:
+        """Return for each write of `transaction` whether this undo or an earlier one takes it back.
+
+        A flush has `missed` the keys that did not exist then. An undo of it could not log those, and counts all the same.
+        """
         if not self._undos:
             return self.selection.select(transaction)
         select = cache(lambda selection: selection.select(transaction))
-        holding = (self._list_holding(write.keys[0]) for write in transaction.writes)
+        holding = (self._list_holding(write.keys[0], counts_all=write.keys[0] in missed) for write in transaction.writes)
         return [any(select(each)[index] for each in own) for index, own in enumerate(holding)]
 
     def knows(self, transaction: LoggedTransaction) -> bool:

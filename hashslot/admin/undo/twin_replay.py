@@ -43,17 +43,18 @@ class TwinReplay:
 
     def apply(self, transaction: LoggedTransaction) -> None:
         """Replay the writes of `transaction` that concern the keys."""
-        keys = self.scope.keys
+        keys, missed = self.scope.keys, set[bytes]()
         if slots := transaction.flushed_slots:
             name = transaction.writes[0].name
             transaction.writes = [Write(name, [b"DEL", key], [key]) for key in keys if key_slot(key) in slots]
+            missed = {key for key in keys if not self.actual.has(key)}
         for write in transaction.writes:
             if not keys.isdisjoint(write.keys):
                 break
         else:
             return
         omitted_keys: list[bytes] = []
-        for write, is_omitted in zip(transaction.writes, self.scope.find_omitted(transaction), strict=True):
+        for write, is_omitted in zip(transaction.writes, self.scope.find_omitted(transaction, missed), strict=True):
             if keys.issuperset(write.keys) and keys.issuperset(write.sources):
                 self._apply_write(transaction, write, is_omitted)
                 omitted_keys += write.keys if is_omitted else ()

@@ -297,6 +297,8 @@ def _parse_transactions(second: int, offset: int, requests: list[Args], slots: f
     """Return what `requests` write to keys of `slots`, as one transaction. Only a flush divides that."""
     parts = [LoggedTransaction(second, offset, [])]
     for write in (write for args in requests for write in _list_writes(args)):
+        if parts[-1].undo and write.name == "RPUSH":  # It names a key that has needed no change.
+            write.args, write.keys = [b"EXISTS", write.args[2]], [write.args[2]]
         if write.name in _FLUSHES:
             parts += LoggedTransaction(second, offset, [write], slots), LoggedTransaction(second, offset, [])
         elif write.keys[0].startswith(SLOT_KEY_PREFIX):

@@ -70,7 +70,7 @@ class UndoRun:
         self.cluster = Cluster(world, has_replicas=world.chance(0.7), appendonly="yes", appendfsync="always")
         self.reference = _connect(world, Standalone(world, "hashslot").primaries[0])
         self.has_simple_writes = world.chance(0.5)
-        """Whether no write can cause a conflict, so that the run goes on after its first undo."""
+        """Whether no write can cause a conflict."""
         kinds = sorted(KINDS.keys() - _NEEDING_CREATION if self.has_simple_writes else KINDS)
         self.kinds = self.random.sample(kinds, self.random.choice((3, len(kinds))))
         self.keys = [f"{kind}:{{{tag}}}:{number}" for kind in self.kinds for tag in TAGS for number in range(2)]
@@ -190,7 +190,7 @@ class UndoRun:
     def undo(self, options, before, after):
         """Undo until that succeeds, which must change the omitted writes from `before` to `after`.
 
-        Returns the options that take it back, or None if there are conflicts.
+        Returns the writes that are omitted now, which for a conflict are the same as before, and the options that take it back.
         """
         world, arguments = self.world, ["undo", self.cluster.address, self.cluster.nodes.directory, *options]
         since = pass_second()
@@ -220,7 +220,9 @@ class UndoRun:
         }:
             raise Finding(f"{unfounded} are conflicts, although all later writes have the same replies")
         world.note(f"{sum(old[key] != new[key] for key in self.keys)} keys to change, {len(conflicts)} conflicts")
-        return None if conflicts else ["--since", since, "--until", pass_second(), "--command", "UNDO"]
+        left = {index for index, write in enumerate(self.writes) if conflicts.intersection(write.keys)}
+        left -= {index for index in left if self.writes[index].name == "FLUSHALL" and old_replies.get(index) == "0"}
+        return (after - left) | (before & left), ["--since", since, "--until", pass_second(), "--command", "UNDO"]
 
     def play(self):
         world = self.world
@@ -242,16 +244,10 @@ class UndoRun:
 
         for _ in range(2):
             options, selected = max((self.choose_selection() for _ in range(4)), key=lambda each: count_changes(each[1]))
-            if not (reverse := self.undo(options, omitted, omitted | selected)):
-                return
+            before, (omitted, reverse) = omitted, self.undo(options, omitted, omitted | selected)
             if world.chance(0.5):
-                assert world.run("history", self.cluster.nodes.directory, *reverse) == 0
-                if "No write matches" not in world.commands[-1].output:  # An undo that changes nothing leaves no trace.
-                    omitted |= selected
-                continue
-            world.note("undo the undo")
-            if not self.undo(reverse, omitted | selected, omitted):
-                return
+                world.note("undo the undo")
+                omitted, _ = self.undo(reverse, omitted, before)
 
 
 def _connect(world, server):

@@ -82,6 +82,48 @@ def test_undos_add_up_also_for_a_key_that_the_first_has_not_changed(shard):
     assert [shard.client.hget(key, "total") for key in ("first", "second")] == [b"5", b"7"]
 
 
+def test_undos_add_up_if_the_first_changes_nothing_or_takes_back_a_flush(shard):
+    shard.send("HSET flushed total 7")
+    shard.damage("HSET flushed total 0; DEL flushed")
+    earlier = shard.times
+    assert "only be logged" in shard.undo("--command", "HSET")
+    assert "only be logged" not in shard.undo("--command", "HSET")
+    shard.send("SET other 1")
+    shard.damage("FLUSHALL")
+    shard.undo()
+    shard.times = earlier
+    shard.undo("--command", "DEL")
+    assert shard.client.hget("flushed", "total") == b"7" and not shard.client.keys("hashslot:*")
+
+
+def test_interrupted_undo_does_not_count_for_the_keys_that_it_has_not_reached(shard, monkeypatch):
+    def replace_one_slot(primaries, groups, marker):
+        monkeypatch.undo()
+        operation.replace_groups(primaries, groups[:1], marker)
+        raise KeyboardInterrupt
+
+    def read_all():
+        return sorted((shard.client.hget(key, "total"), shard.client.hexists(key, "paid")) for key in ("o:1", "o:2"))
+
+    shard.send("HSET o:1 total 5; HSET o:2 total 5")
+    shard.damage("HSET o:1 total 0; HSET o:2 total 0; HSET o:1 paid 1; HSET o:2 paid 1")
+    monkeypatch.setattr(operation, "replace_groups", replace_one_slot)
+    shard.undo("--match", "o:*", status=130)
+    pass_second()
+    output = shard.undo("--match", "o:*", "--args", "total *")
+    assert read_all() == [(b"5", False), (b"5", True)]
+    run(*shlex.split(output.splitlines()[-1])[2:], "--yes")
+    assert read_all() == [(b"0", True), (b"5", False)]
+
+
+def test_conflict_of_a_broad_undo_is_none_for_a_narrow_one(shard):
+    shard.damage("LPUSH q urgent; RPUSH q junk; SET beside 2")
+    shard.send("LPOP q")
+    assert "LPOP no longer applies" in shard.undo()
+    shard.undo("--match", "q", "--command", "RPUSH")
+    assert not shard.client.exists("q")
+
+
 def test_expiry_follows_the_ttls_that_would_have_held(shard):
     shard.send("SET saved 1; HSET fields a 1 b 2; SET persisted 1 PX 2500; SET expiring 5 PX 2500")
     shard.damage("PEXPIRE saved 1100; HPEXPIRE fields 1100 FIELDS 1 a; PERSIST persisted; INCR expiring")
