@@ -4,6 +4,7 @@ The first result, the *actual* one, is what the cluster must have. The second is
 so what a client would have done with other data is unknown. A key is a conflict wherever the log shows that it matters.
 """
 
+import re
 from typing import Any
 
 from hashslot.admin.undo.private_data import DumpedKey, PrivateData
@@ -17,7 +18,10 @@ from hashslot.node.protocol.key_flags import find_keys_and_flags
 CHANGED_MEANWHILE = "of a concurrent write"
 
 _POPS = frozenset(("LPOP", "RPOP", "LMOVE", "RPOPLPUSH", "LMOVEM", "LMPOP", "ZPOPMIN", "ZPOPMAX", "ZMPOP"))
-"""A client has received what these have removed, so they must remove the same."""
+_SAME_REPLY = _POPS | {"JSON.ARRPOP", "ARINSERT", "ARRING"}
+"""A client has received what these have removed, or the index that they have written, so that must stay the same."""
+_BY_POSITION = frozenset(("LSET", "LTRIM", "ZREMRANGEBYRANK", "SETRANGE", "JSON.ARRINSERT", "JSON.ARRTRIM"))
+_INDEX_IN_PATH = re.compile(rb"\[\s*[-:\d]")
 _CONDITIONAL = frozenset(("SETNX", "MSETNX", "MSETEX", "HSETNX", "RENAMENX", "COPY", "SMOVE", "LINSERT", "LPUSHX", "RPUSHX"))
 """These reply with a number below 1 if they do not apply. Others reply with a null or an error."""
 
@@ -40,6 +44,8 @@ class TwinReplay:
         self.groups = KeyGroups()
         self.touched: set[bytes] = set()
         self._conflicts: dict[bytes, str] = {}
+        self._alike: set[bytes] = set()
+        """The keys whose two values are known to be equal, so that not every write has to compare them."""
 
     def apply(self, transaction: LoggedTransaction) -> None:
         """Replay the writes of `transaction` that concern the keys."""
@@ -74,6 +80,7 @@ class TwinReplay:
         key, end_ms = write.keys[0], 1000 * (transaction.second + 1)
         self.touched.update(write.keys)
         if expired := self._list_expired(write, end_ms):
+            self._alike.discard(key)
             self.actual.run(write.args)
             for field in self.wanted.list_expiring(key, end_ms).keys() & expired:
                 self.wanted.delete(key, field)
@@ -83,6 +90,8 @@ class TwinReplay:
         affected = self.affected.intersection(all_keys)
         for each in affected if is_replayed else ():
             self._expire_wanted(each, end_ms)
+        if is_replayed and affected and key not in self._conflicts and self._may_hit_other_elements(write):
+            self._add_conflict(write, f"a later {write.name} works by position, and may hit other elements")
         reply = self.actual.run(write.args)
         if isinstance(reply, CommandError):
             self._add_conflict(write, f"the files lack some writes, so that {write.name} fails")
@@ -95,9 +104,28 @@ class TwinReplay:
                 self.overwritten.update(affected.intersection(_list_replaced_keys(write)))
         elif write.name != MOVE:
             self.overwritten.difference_update(write.keys)
+        if not is_replayed or len(all_keys) > 1:
+            self._alike.difference_update(write.keys)
         if affected or (not is_replayed and write.name != MOVE):
             self.affected.update(write.keys)
             self.groups.link([*write.keys, *affected] if is_replayed else write.keys)
+
+    def _may_hit_other_elements(self, write: Write) -> bool:
+        """Return whether `write`, which is about to run, chooses elements by their position in values that differ."""
+        name, args, key = write.name, write.args, write.keys[0]
+        if name in ("XADD", "XTRIM") and b"MAXLEN" in map(bytes.upper, args[2:7]):  # It is logged with the actual length.
+            lengths = [data.run([b"XLEN", key]) for data in (self.actual, self.wanted)]
+            return all(isinstance(each, int) for each in lengths) and lengths[1] > lengths[0]
+        has_index = name.startswith("JSON.") and _INDEX_IN_PATH.search(b"".join(args[2:3]))
+        return bool(name in _BY_POSITION or has_index) and self._has_other_value(key)
+
+    def _has_other_value(self, key: bytes) -> bool:
+        """Return whether the two values of `key` differ. Its expiry times do not count."""
+        if key not in self._alike:
+            actual, wanted = (data.read(key)._replace(expiry_ms=0) for data in (self.actual, self.wanted))
+            if actual.is_equivalent(wanted):
+                self._alike.add(key)
+        return key not in self._alike
 
     def _list_expired(self, write: Write, end_ms: int) -> set[bytes | None]:
         """Return the fields, or None for the key, that `write` deletes because they expire before `end_ms`."""
@@ -111,6 +139,7 @@ class TwinReplay:
         if times := self.wanted.list_expiring(key, end_ms):
             for field, time_ms in times.items() - self.actual.list_expiring(key, end_ms).items():
                 self.wanted.delete(key, field)
+                self._alike.discard(key)
                 if time_ms >= end_ms - 1000:
                     self._conflicts.setdefault(key, "of an expiry time in the second of a later write")
 
@@ -118,7 +147,7 @@ class TwinReplay:
         """Return whether the `wanted` reply to `write` shows that it still does what the `actual` one has reported."""
         if isinstance(wanted, CommandError):
             return False
-        if write.name in _POPS:
+        if write.name in _SAME_REPLY:
             return self.actual.encode(actual) == self.wanted.encode(wanted)
         if write.name in _CONDITIONAL:
             return bool(wanted > 0)

@@ -11,7 +11,7 @@ import time
 from contextlib import contextmanager
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
-from itertools import count
+from itertools import count, islice
 from random import Random
 
 import redis
@@ -28,11 +28,13 @@ TAGS = [next(tag for tag in count() if key_slot(b"%d" % tag) == slot) for slot i
 # K and L are keys, T is a text, N a small number, I a growing number and E an expiry time. A request that is marked with ?
 # has changed nothing if its reply is 0 or null. One that is marked with ! writes L too.
 KINDS = {
-    "string": ("GET K", "SET K T; SET K T PXAT E; APPEND K T; SETRANGE K N T; ?SETNX K T; ?COPY L K REPLACE; !RENAME L K"),
+    "string": ("GET K", "SET K T; SET K T PXAT E; APPEND K T; SETRANGE K 2 T; ?SETNX K T; ?COPY L K REPLACE; !RENAME L K"),
     "counter": ("GET K", "INCRBY K N; INCRBY K N; DECRBY K N; SET K N; SET K T"),
     "bitmap": ("GET K", "?BITOP OR K K L; SETBIT K I 1"),
     "hash": ("HGETALL K; HPEXPIRETIME K FIELDS 1 1", "HSET K N T; HINCRBY K n N; ?HDEL K N; ?HPEXPIREAT K E FIELDS 1 1"),
     "list": ("LRANGE K 0 -1", "RPUSH K T; RPUSH K T; LPUSH K T; ?LPOP K; ?LREM K 0 T; ?!LMOVE L K LEFT RIGHT; LSET K 1 T"),
+    "queue": ("LRANGE K 0 -1", "RPUSH K I; RPUSH K I; LPUSH K I; LPUSH K I; LTRIM K 1 -1"),
+    "ranking": ("ZRANGE K 0 -1", "?ZADD K N I; ?ZADD K N I; ?ZADD K N I; ?ZREMRANGEBYRANK K 0 0"),
     "set": ("SORT K ALPHA", "?SADD K T; ?SADD K N; ?SREM K T; ?SUNIONSTORE K K L; ?!SMOVE L K T"),
     "zset": ("ZRANGE K 0 -1 WITHSCORES", "ZINCRBY K N T; ?ZADD K CH N T; ?ZREM K T; ?GEOADD K CH N N T"),
     "stream": ("XRANGE K - +; XPENDING K g", "XADD K I f T; XADD K I f T; XGROUP CREATE K g 0 MKSTREAM; ?XTRIM K MINID I"),
@@ -51,6 +53,14 @@ KINDS = {
 """For each kind of key, the requests that read it, and those that write it."""
 _NEEDING_CREATION = frozenset(("stream", "json", "bloom", "cuckoo", "cms", "topk", "tdigest"))
 _GENERIC = ("?DEL K", "?PEXPIREAT K E", "?PERSIST K")
+_BY_POSITION = {
+    "LSET": ("LRANGE K 0 -1", "LINDEX K 1"),
+    "LTRIM": ("LRANGE K 0 -1", "LINDEX K 0"),
+    "ZREMRANGEBYRANK": ("ZRANGE K 0 -1 WITHSCORES", "ZRANGE K 0 0"),
+    "SETRANGE": ("GET K", "GETRANGE K 2 2"),
+}
+"""The requests that read the value before such a write, and the element that it hits."""
+_CONFLICTING = frozenset(("L", "LPOP", "SETNX", *_BY_POSITION))
 
 
 @dataclass
@@ -90,7 +100,7 @@ class UndoRun:
             kind = random.choice(self.kinds)
             templates = [*KINDS[kind][1].split("; ") * 3, *_GENERIC]
             if is_concurrent or self.has_simple_writes:
-                templates = [each for each in templates if not {"L", "?LPOP", "LSET", "?SETNX"} & set(each.split())]
+                templates = [each for each in templates if _CONFLICTING.isdisjoint(each.lstrip("?").split())]
                 templates = [each for each in templates if (kind, each) != ("counter", "SET K T")]
             if is_concurrent and random.random() < 0.98:  # Or these would soon remove all differences.
                 templates = [each for each in templates if not each.startswith(("?DEL", "SET K"))]
@@ -103,9 +113,10 @@ class UndoRun:
             drafts.append((template, Write(unit, len(self.starts), name, request, keys)))
         pipeline = self.connect(key).pipeline(transaction=len(drafts) > 1)
         for _, write in drafts:
-            pipeline.execute_command(*write.request)
-        for (template, write), reply in zip(drafts, pipeline.execute(raise_on_error=False), strict=True):
-            is_idle = template.startswith("?") and reply in (0, None, [0], [-2])
+            pipeline.exists(write.keys[0]).execute_command(*write.request)
+        replies = pipeline.execute(raise_on_error=False)
+        for (template, write), existed, reply in zip(drafts, replies[::2], replies[1::2], strict=True):
+            is_idle = reply in (0, None, [0], [-2]) if template.startswith("?") else write.name == "LTRIM" and not existed
             if not is_idle and not isinstance(reply, Exception):
                 self.writes.append(write)
 
@@ -179,12 +190,19 @@ class UndoRun:
         return [*options, "--transactions", mode, *(("--command", ",".join(names)) if names else ())], selected
 
     def compute(self, omitted):
-        """Return the data that all writes but the `omitted` ones give, and the replies by index."""
+        """Return the data that all writes but the `omitted` ones give, and by index each write's replies.
+
+        Those are the replies to `_BY_POSITION`, if any, and then its own.
+        """
         self.reference.execute_command("FLUSHALL")
         pipeline, indexes = self.reference.pipeline(transaction=False), sorted(set(range(len(self.writes))) - omitted)
         for index in indexes:
-            pipeline.execute_command(*self.writes[index].request)
-        replies = dict(zip(indexes, map(repr, pipeline.execute(raise_on_error=False)), strict=True))
+            write = self.writes[index]
+            for probe in _BY_POSITION.get(write.name, ()):
+                pipeline.execute_command(*(write.keys[0] if token == "K" else token for token in probe.split()))
+            pipeline.execute_command(*write.request)
+        texts = map(repr, pipeline.execute(raise_on_error=False))
+        replies = {index: list(islice(texts, 3 if self.writes[index].name in _BY_POSITION else 1)) for index in indexes}
         return {key: _read(self.reference, key) for key in self.keys}, replies
 
     def undo(self, options, before, after):
@@ -215,13 +233,16 @@ class UndoRun:
                 own = [(index in after, each.request) for index, each in enumerate(self.writes) if key in each.request]
                 raise Finding(f"{key} is {found} instead of {expected}, after {own[:40]}")
         differing = [index for index, reply in new_replies.items() if old_replies.get(index, "") != reply]
+        for index in filter(old_replies.__contains__, differing):
+            if old_replies[index][1:2] != new_replies[index][1:2] and self.writes[index].keys[0] not in conflicts:
+                raise Finding(f"{self.writes[index].request} hits another element, but is no conflict")
         if unfounded := {
             key for key in conflicts if _get_tag(key) not in {_get_tag(self.writes[i].keys[0]) for i in differing}
         }:
             raise Finding(f"{unfounded} are conflicts, although all later writes have the same replies")
         world.note(f"{sum(old[key] != new[key] for key in self.keys)} keys to change, {len(conflicts)} conflicts")
         left = {index for index, write in enumerate(self.writes) if conflicts.intersection(write.keys)}
-        left -= {index for index in left if self.writes[index].name == "FLUSHALL" and old_replies.get(index) == "0"}
+        left -= {index for index in left if self.writes[index].name == "FLUSHALL" and old_replies.get(index) == ["0"]}
         return (after - left) | (before & left), ["--since", since, "--until", pass_second(), "--command", "UNDO"]
 
     def play(self):

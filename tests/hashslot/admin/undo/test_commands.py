@@ -146,6 +146,31 @@ def test_conflicts_are_listed_and_left_alone(shard):
     assert "compaction rule" in output and "0 keys would change" in output
 
 
+def test_write_by_position_is_a_conflict_if_the_value_was_damaged(shard):
+    cases = {
+        "jobs": ("RPUSH K j1 j2", "LPUSH K bad", "LTRIM K 1 -1"),
+        "capped": ("RPUSH K b a", "LPUSH K bad; LTRIM K 0 1", "LPUSH K c; LTRIM K 0 1"),
+        "slots": ("RPUSH K a b", "LPUSH K bad", "LSET K 1 A"),
+        "ranks": ("ZADD K 1 a 2 b", "ZADD K 0 bad", "ZREMRANGEBYRANK K 0 0"),
+        "bytes": ("SET K ab", "APPEND K X", "APPEND K cd; SETRANGE K 3 C"),
+        "events": ("XADD K 1 a 1; XADD K 2 a 2", "DEL K", "XADD K MAXLEN ~ 100 3 a 3"),
+        "cursor": ("ARINSERT K a", "ARINSERT K bad", "ARINSERT K b"),
+    }
+    for number, later in enumerate(("DEL K $[0]", "SET K $[1] 7", "ARRTRIM K $ 1 9", "ARRINSERT K $ 2 7", "ARRPOP K $ 0")):
+        cases[f"json{number}"] = "JSON.SET K $ [1,2]", "JSON.ARRINSERT K $ 0 0", f"JSON.{later}"
+    harmless = {"ttl": ("RPUSH K a b", "EXPIRE K 999", "LTRIM K 1 -1")}
+    first, bad, later = (
+        "; ".join(each[step].replace(" K", f" {key}") for key, each in (cases | harmless).items()) for step in range(3)
+    )
+    shard.send(first)
+    shard.damage(bad)
+    shard.send(later)
+    before = list(map(shard.client.dump, cases))
+    output = shard.undo()
+    assert list(map(shard.client.dump, cases)) == before and all(f"\n  '{key}'\n" in output for key in cases)
+    assert (shard.client.ttl("ttl"), shard.client.lrange("ttl", 0, -1)) == (-1, [b"b"])
+
+
 def test_part_of_a_script_is_undone_only_on_request(shard):
     script = "redis.call('INCR',KEYS[1])redis.call('INCR',KEYS[2])"
     shard.damage(f"EVAL {script} 2 {{s}}a {{s}}b")
