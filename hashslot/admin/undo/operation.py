@@ -81,8 +81,13 @@ class Undo(ExitStack):
             self._log: WriteLog = self.enter_context(WriteLog(self._directories, start_s, slots, advance))
             self._catch_up()
         self._unlogged = {key for key in replay.affected - self._conflicts.keys() if not scope.is_done(key)}
-        overwritten = dict.fromkeys(replay.overwritten - self._pending, "of a later write to the value as a whole")
-        _print_conflicts(overwritten | self._conflicts, lists_all=lists_all)
+        if overwritten := replay.overwritten - self._conflicts.keys():
+            echo(
+                f"Overwritten: in {format_count(len(overwritten), 'key')}, a later write has replaced or deleted damaged data."
+            )
+            echo("That write stays, and needs no change unless it was computed from the damage, as by (H)INCRBYFLOAT:")
+            _print_keys(overwritten, lists_all=lists_all)
+        _print_conflicts(self._conflicts, lists_all=lists_all)
         echo(f"{format_count(len(self._pending), 'key')} would change.")
         if samples := [(key, change) for key in islice(self._pending, _SAMPLES) if (change := replay.find_change(key))]:
             rows = [(quote_key(key), now.describe(later), later.describe(now)) for key, (now, later) in sorted(samples)]
@@ -214,6 +219,11 @@ def _print_conflicts(reasons: Mapping[bytes, str], *, lists_all: bool) -> None:
     """Print the keys that are left alone, with their `reasons`."""
     for reason, count in Counter(reasons.values()).items():
         echo(f"Conflict: {format_count(count, 'key is', 'keys are')} left alone, because {reason}:")
-        keys = sorted(key for key in reasons if reasons[key] == reason)[: None if lists_all else _CONFLICTS_SHOWN]
-        rest = [f"and {count - len(keys):,} more, which --dry-run lists"] if count > len(keys) else []
-        echo("\n".join(f"  {text}" for text in (*map(quote_key, keys), *rest)))
+        _print_keys({key for key in reasons if reasons[key] == reason}, lists_all=lists_all)
+
+
+def _print_keys(keys: set[bytes], *, lists_all: bool) -> None:
+    """Print `keys`, or only the first unless it `lists_all`."""
+    shown = sorted(keys)[: None if lists_all else _CONFLICTS_SHOWN]
+    rest = [f"and {len(keys) - len(shown):,} more, which --dry-run lists"] if len(keys) > len(shown) else []
+    echo("\n".join(f"  {text}" for text in (*map(quote_key, shown), *rest)))

@@ -31,7 +31,7 @@ class TwinReplay:
 
     Attributes:
         affected: The keys whose two results may differ.
-        overwritten: Those that a write has replaced as a whole after the last selected one.
+        overwritten: Those in which a later write has replaced or deleted a damaged value, or has replaced a damaged field.
         groups: The keys that a transaction or a command ties together, so that either all are replaced or none.
         touched: The keys that have had a write since the caller emptied this set.
     """
@@ -92,18 +92,15 @@ class TwinReplay:
             self._expire_wanted(each, end_ms)
         if is_replayed and affected and key not in self._conflicts and self._may_hit_other_elements(write):
             self._add_conflict(write, f"a later {write.name} works by position, and may hit other elements")
+        if is_replayed and (unreported := affected - self.overwritten):
+            self.overwritten.update(self._list_overwritten(write, unreported))
         reply = self.actual.run(write.args)
         if isinstance(reply, CommandError):
             self._add_conflict(write, f"the files lack some writes, so that {write.name} fails")
         elif write.name == UNDO and not self.scope.knows(transaction):
             self._add_conflict(write, "of another undo, which is under way or reaches back too far")
-        if is_replayed:
-            if not self._has_same_outcome(write, reply, self.wanted.run(write.args)):
-                self._add_conflict(write, f"a later {write.name} no longer applies")
-            if affected:
-                self.overwritten.update(affected.intersection(_list_replaced_keys(write)))
-        elif write.name != MOVE:
-            self.overwritten.difference_update(write.keys)
+        if is_replayed and not self._has_same_outcome(write, reply, self.wanted.run(write.args)):
+            self._add_conflict(write, f"a later {write.name} no longer applies")
         if not is_replayed or len(all_keys) > 1:
             self._alike.difference_update(write.keys)
         if affected or (not is_replayed and write.name != MOVE):
@@ -118,6 +115,14 @@ class TwinReplay:
             return all(isinstance(each, int) for each in lengths) and lengths[1] > lengths[0]
         has_index = name.startswith("JSON.") and _INDEX_IN_PATH.search(b"".join(args[2:3]))
         return bool(name in _BY_POSITION or has_index) and self._has_other_value(key)
+
+    def _list_overwritten(self, write: Write, keys: set[bytes]) -> list[bytes]:
+        """Return those of `keys` in which `write` is about to replace a damaged value or field."""
+        if write.name in ("HSET", "HMSET"):
+            request = [b"HMGET", *write.keys, *write.args[2::2]]
+            actual, wanted = (data.encode(data.run(request)) for data in (self.actual, self.wanted))
+            return write.keys if actual != wanted else []
+        return list(filter(self._has_other_value, keys.intersection(_list_replaced_keys(write))))
 
     def _has_other_value(self, key: bytes) -> bool:
         """Return whether the two values of `key` differ. Its expiry times do not count."""

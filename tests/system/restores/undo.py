@@ -59,7 +59,8 @@ _BY_POSITION = {
     "ZREMRANGEBYRANK": ("ZRANGE K 0 -1 WITHSCORES", "ZRANGE K 0 0"),
     "SETRANGE": ("GET K", "GETRANGE K 2 2"),
 }
-"""The requests that read the value before such a write, and the element that it hits."""
+_PROBES = _BY_POSITION | {"HSET": ("TYPE K", "HGET K F")}
+"""The requests that read the value before such a write, and the element that it hits. F is the write's field."""
 _CONFLICTING = frozenset(("L", "LPOP", "SETNX", *_BY_POSITION))
 
 
@@ -192,17 +193,18 @@ class UndoRun:
     def compute(self, omitted):
         """Return the data that all writes but the `omitted` ones give, and by index each write's replies.
 
-        Those are the replies to `_BY_POSITION`, if any, and then its own.
+        Those are the replies to `_PROBES`, if any, and then its own.
         """
         self.reference.execute_command("FLUSHALL")
         pipeline, indexes = self.reference.pipeline(transaction=False), sorted(set(range(len(self.writes))) - omitted)
         for index in indexes:
             write = self.writes[index]
-            for probe in _BY_POSITION.get(write.name, ()):
-                pipeline.execute_command(*(write.keys[0] if token == "K" else token for token in probe.split()))
+            for probe in _PROBES.get(write.name, ()):
+                values = {"K": write.keys[0], "F": write.request[2]}
+                pipeline.execute_command(*(values.get(token, token) for token in probe.split()))
             pipeline.execute_command(*write.request)
         texts = map(repr, pipeline.execute(raise_on_error=False))
-        replies = {index: list(islice(texts, 3 if self.writes[index].name in _BY_POSITION else 1)) for index in indexes}
+        replies = {index: list(islice(texts, 3 if self.writes[index].name in _PROBES else 1)) for index in indexes}
         return {key: _read(self.reference, key) for key in self.keys}, replies
 
     def undo(self, options, before, after):
@@ -225,8 +227,7 @@ class UndoRun:
             raise Finding("the undo fails without a fault")
         if world.run(*arguments, "--dry-run") or re.search(r"[1-9]\d* keys? would change", world.commands[-1].output):
             raise Finding("a repeated undo has more to do")
-        lists = re.findall(r"because (.*):\n((?:  .*\n)*)", world.commands[-1].output)
-        conflicts = {key for reason, text in lists if "as a whole" not in reason for key in re.findall("'(.*)'", text)}
+        conflicts, overwritten = (_find_listed(world.commands[-1].output, heading) for heading in ("because", "write stays"))
         (old, old_replies), (new, new_replies) = self.compute(before), self.compute(after)
         for key in self.keys:
             if (found := _read(self.connect(key), key)) != (expected := old[key] if key in conflicts else new[key]):
@@ -234,8 +235,9 @@ class UndoRun:
                 raise Finding(f"{key} is {found} instead of {expected}, after {own[:40]}")
         differing = [index for index, reply in new_replies.items() if old_replies.get(index, "") != reply]
         for index in filter(old_replies.__contains__, differing):
-            if old_replies[index][1:2] != new_replies[index][1:2] and self.writes[index].keys[0] not in conflicts:
-                raise Finding(f"{self.writes[index].request} hits another element, but is no conflict")
+            write, is_hit = self.writes[index], old_replies[index][1:2] != new_replies[index][1:2]
+            if is_hit and write.keys[0] not in conflicts and not (write.name == "HSET" and write.keys[0] in overwritten):
+                raise Finding(f"{write.request} hits another element or value, but is not listed")
         if unfounded := {
             key for key in conflicts if _get_tag(key) not in {_get_tag(self.writes[i].keys[0]) for i in differing}
         }:
@@ -276,6 +278,11 @@ def _connect(world, server):
     client = world.enter_context(redis.Redis(server.host, server.port, protocol=2))
     client.response_callbacks.clear()
     return client
+
+
+def _find_listed(output, heading):
+    """Return the keys that `output` lists under lines with the text `heading`."""
+    return {key for text in re.findall(rf"{heading}.*:\n((?:  .*\n)*)", output) for key in re.findall("'(.*)'", text)}
 
 
 def _get_tag(key):

@@ -141,9 +141,19 @@ def test_conflicts_are_listed_and_left_alone(shard):
     shard.damage("LPUSH queue bad; DEL lock; SET text bad; TS.ADD {t}s 1 1")
     shard.send("LPOP queue; SET lock new NX; SET text good")
     output = shard.undo()
-    for reason, key in [("LPOP no longer applies", "queue"), ("SET no longer applies", "lock"), ("a whole", "text")]:
+    for reason, key in [("LPOP no longer applies", "queue"), ("SET no longer applies", "lock"), ("FLOAT", "text")]:
         assert f"{reason}:\n  '{key}'" in output
     assert "compaction rule" in output and "0 keys would change" in output
+
+
+def test_later_write_over_a_damaged_field_or_value_is_reported_and_the_rest_is_repaired(shard):
+    shard.send("HSET gone balance 100 name ann; HSET raised balance 100; HSET apart balance 100; SET float 100")
+    shard.damage("DEL gone; HINCRBYFLOAT raised balance 1000; HSET apart name bad; INCRBY float 1000; EXPIRE float 999")
+    shard.send("; ".join(f"HINCRBYFLOAT {key} balance 1.5" for key in ("gone", "raised", "apart")))
+    shard.send("INCRBYFLOAT float 1.5")
+    assert "INCRBYFLOAT:\n  'float'\n  'gone'\n  'raised'\n3 keys would change" in shard.undo()
+    assert shard.client.hgetall("gone") == {b"balance": b"1.5", b"name": b"ann"}
+    assert shard.client.hgetall("apart") == {b"balance": b"101.5"}
 
 
 def test_write_by_position_is_a_conflict_if_the_value_was_damaged(shard):
