@@ -87,6 +87,8 @@ def show_history(paths: Sequence[Path], selection: WriteSelection, *, lists: boo
         display.print_table(("time", "command", "arguments"), table)
     elif rows:
         _print_rows(rows)
+    if command and not (selection.patterns or selection.commands or selection.arguments):
+        echo("Warning: these are all writes of that time, the good ones too. Narrow them with --match, --command or --args.")
     echo(f"To undo all these writes:\n  {command}" if command else "No write matches.")
 
 

@@ -91,9 +91,16 @@ class Undo(ExitStack):
         echo(f"{format_count(len(self._pending), 'key')} would change.")
         if samples := [(key, change) for key in islice(self._pending, _SAMPLES) if (change := replay.find_change(key))]:
             rows = [(quote_key(key), now.describe(later), later.describe(now)) for key, (now, later) in sorted(samples)]
-            display.print_table(("key", "now", "afterwards"), rows)
+            display.print_table(("key", "only now", "only afterwards"), rows)
+            if len(self._pending) > len(rows):
+                echo(f"and {len(self._pending) - len(rows):,} more")
         elif self._unlogged:
             echo("The undo would only be logged, so that a later one does not bring these writes back.")
+        if returning := sum(not replay.actual.has(key) for key in self._pending):
+            echo(
+                f"Warning: {format_count(returning, 'deleted key')} would come back, even if your application has deleted "
+                "some again since. The AOF does not show a DEL of a missing key."
+            )
         return bool(self._pending or self._unlogged)
 
     def _find_scope(self) -> tuple[int, UndoScope]:

@@ -55,10 +55,11 @@ class DumpedKey(NamedTuple):
     def describe(self, other: DumpedKey) -> str:
         """Return a short text with what the key has in this state, and lacks in the `other`."""
         own = self._count_elements() - other._count_elements()
-        text = format_arguments([argument for element in own for argument in element]) or "(nothing else)"
+        text = format_arguments([argument for element in own for argument in element]) or "-"
         text = text if len(text) <= _DESCRIPTION_LENGTH else f"{text[:_DESCRIPTION_LENGTH]}..."
         if self.expiry_ms != other.expiry_ms:
-            text += f", TTL {self.expiry_ms / 1000 - time.time():,.0f} s" if self.expiry_ms else ", no TTL"
+            ttl = f"TTL {self.expiry_ms / 1000 - time.time():,.0f} s" if self.expiry_ms else "no TTL"
+            text = f"{text}, {ttl}" if own else ttl
         return text if self.payload else "(no key)"
 
     def _count_elements(self) -> Counter[tuple[bytes, ...]]:

@@ -74,6 +74,16 @@ def test_history_prints_the_command_that_undoes_its_writes_and_undo_the_one_that
     assert shard.client.hgetall("order:2") == {b"total": b"0", b"seen": b"1"}
 
 
+def test_plan_says_what_it_leaves_out_and_what_the_log_cannot_show(shard):
+    shard.send("; ".join(f"SET cart:{number} 1" for number in range(8)))
+    shard.damage("; ".join(f"DEL cart:{number}" for number in range(7)) + "; EXPIRE cart:7 999")
+    output = shard.undo("--dry-run")
+    assert "\nand 3 more\n" in output and "7 deleted keys would come back" in output
+    output = shard.undo("--dry-run", "--command", "PEXPIREAT")
+    assert re.search(r"'cart:7' \| TTL \d+ s +\| no TTL", output) and "come back" not in output
+    assert "the good ones too" in shard.history() and "the good ones" not in shard.history("--command", "DEL")
+
+
 def test_undos_add_up_also_for_a_key_that_the_first_has_not_changed(shard):
     shard.send("HSET first total 5; HSET second total 7")
     shard.damage("HSET first total 0; HSET second total 0; DEL second")
