@@ -31,8 +31,8 @@ _SOURCE_HINT = (
     f"the source's login and TLS go into its URL, as in rediss://USER:PASSWORD@HOST:PORT?ssl_ca_certs=FILE, with redis:// "
     f"for no TLS. Its password may be in {SOURCE_AUTH_VARIABLE}"
 )
-_CLOCK_SLACK_S = 3600
-"""A time of day that is at most this far ahead is a mistake, and not one of yesterday."""
+_CLOCK_SLACK_S = 12 * 3600
+"""A time of day that is at most this far ahead is a mistake, such as the wrong zone, and not one of yesterday."""
 _UNCHANGED = "Nothing was changed"
 _UNFINISHED = "The restore is unfinished, and the same command continues it"
 
@@ -83,7 +83,7 @@ def backup(
 
 
 def _parse_moment(text: str) -> int:
-    """Return the Unix time that `text` gives as an age, or as a time with its zone. A time of day is the latest such.
+    """Return the Unix time that `text` gives as an age, or as a time with its zone. A time of day is the nearest such.
 
     Raises: ValueError.
     """
@@ -107,7 +107,7 @@ def _parse_moment(text: str) -> int:
         while later_day and until_s > time.time() + _CLOCK_SLACK_S:
             until_s -= timedelta(days=1).total_seconds()
     if not 0 <= until_s <= time.time() + 1:  # The present second ends then.
-        raise ValueError(f"{text!r} is {'too long ago' if until_s < 0 else 'in the future'}")
+        raise ValueError(f"{text!r} is {'too long ago' if until_s < 0 else 'in the future. Check its date and zone'}")
     return int(until_s)
 
 

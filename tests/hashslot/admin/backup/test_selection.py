@@ -1,5 +1,7 @@
 """`restore` chooses and renames keys by --match, --tag and --db."""
 
+import time
+
 import pytest
 
 from hashslot.node.persistence import raw_values
@@ -85,6 +87,12 @@ def test_renamed_destination_of_a_compaction_rule_is_refused(single):
 )
 def test_mistaken_option_names_its_remedy(arguments, message):
     assert message in run("restore", "127.0.0.1:1", *arguments, status=2).output
+
+
+@pytest.mark.parametrize(("hours", "is_refused"), [(2, True), (11, True), (-1, False), (-11, False)])
+def test_time_of_day_that_is_hours_ahead_is_not_taken_for_yesterday(hours, is_refused):
+    moment = time.strftime("%H:%M:%SZ", time.gmtime(time.time() + 3600 * hours))
+    assert ("in the future" in run("restore", "127.0.0.1:1", "missing", "--until", moment, status=2).output) == is_refused
 
 
 def test_plan_reads_the_directory_of_a_backup(tmp_path, single):
