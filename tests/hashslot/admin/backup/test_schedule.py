@@ -37,6 +37,17 @@ def test_only_a_successful_backup_deletes_older_ones_and_nothing_else(single, tm
     assert "needs --keep" in run("backup", server.address, root, "--every", "1h", status=2).output
 
 
+def test_only_backups_and_their_remains_are_deleted(single, tmp_path):
+    server, root = single(), tmp_path / "backups"
+    run("backup", server.address, root / "2020-01-01T000000Z")
+    foreign = ["01T000000Z/notes.txt", "02T000000Z/postgres.sql", "03T000000Z/manifest.json", "04T000000Z"]
+    for name in (*foreign, "05T000000Z/shard-1.rdb.part", "05T000000Z/manifest.json.0123456789ab.tmp"):
+        (path := root / f"2020-01-{name}").parent.mkdir(exist_ok=True)
+        path.write_text("{}")
+    assert run("backup", server.address, root, "--keep", 1).output.count("Keeping") == len(foreign)
+    assert all((root / f"2020-01-{name}").exists() for name in foreign) and not (root / "2020-01-05T000000Z").exists()
+
+
 def test_repeated_backups_outlast_a_failure(single, tmp_path):
     server, root, log = single(), tmp_path / "backups", tmp_path / "log"
     log.touch()
