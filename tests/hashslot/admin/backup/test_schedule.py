@@ -35,6 +35,7 @@ def test_only_a_successful_backup_deletes_older_ones_and_nothing_else(single, tm
     run("backup", server.address, root, "--keep", 1)
     assert len(list_backups(root)) == 3 and list_backups(root)[0] > new
     assert "needs --keep" in run("backup", server.address, root, "--every", "1h", status=2).output
+    assert "needs a unit" in run("backup", server.address, root, "--every", "2", status=2).output
 
 
 def test_only_backups_and_their_remains_are_deleted(single, tmp_path):
