@@ -140,6 +140,8 @@ def read_manifest(directory: Path) -> BackupManifest:
     """Return the manifest in `directory`. Raises: AdminError if it is missing or invalid; OSError."""
     path = directory / MANIFEST_NAME
     if not path.exists():
+        if backups := sorted(str(each.parent) for each in directory.glob(f"*/{MANIFEST_NAME}")):
+            raise AdminError(f"{directory} is a directory of backups. Name one of them: {', '.join(backups)}")
         raise AdminError(
             f"{directory} is not a complete backup: it has no {MANIFEST_NAME}. To load RDB files, name each one"
         )

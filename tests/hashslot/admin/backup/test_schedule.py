@@ -30,6 +30,7 @@ def test_only_a_successful_backup_deletes_older_ones_and_nothing_else(single, tm
     old, new, *others = list_backups(root)
     assert (old, others) == ("2020-01-02T000000Z", ["2999-01-01T000000Z", "monday"])
     assert len(list(root.iterdir())) == 5
+    assert str(root / new) in run("restore", server.address, root, status=1).output
     run("restore", server.address, root / new, "--dry-run")
     pass_second()
     run("backup", server.address, root, "--keep", 1)
