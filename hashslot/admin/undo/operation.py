@@ -82,9 +82,7 @@ class Undo(ExitStack):
             self._catch_up()
         self._unlogged = {key for key in replay.affected - self._conflicts.keys() if not scope.is_done(key)}
         if overwritten := replay.overwritten - self._conflicts.keys():
-            echo(
-                f"Overwritten: in {format_count(len(overwritten), 'key')}, a later write has replaced or deleted damaged data."
-            )
+            echo(f"Overwritten: in {format_count(len(overwritten), 'key')}, a later write has replaced damaged data.")
             echo("That write stays, and needs no change unless it was computed from the damage, as by (H)INCRBYFLOAT:")
             _print_keys(overwritten, lists_all=lists_all)
         _print_conflicts(self._conflicts, lists_all=lists_all)

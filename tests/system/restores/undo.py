@@ -210,7 +210,7 @@ class UndoRun:
     def undo(self, options, before, after):
         """Undo until that succeeds, which must change the omitted writes from `before` to `after`.
 
-        Returns the writes that are omitted now, which for a conflict are the same as before, and the options that take it back.
+        Returns the writes that are omitted now, which a conflict leaves as they were, and the options that take it back.
         """
         world, arguments = self.world, ["undo", self.cluster.address, self.cluster.nodes.directory, *options]
         since = pass_second()

@@ -66,7 +66,7 @@ def test_history_prints_the_command_that_undoes_its_writes_and_undo_the_one_that
     assert [write["arguments"] for write in listed] == [["order:2", "seen", "1"], ["order:2", "total", "0"]]
 
     command = shlex.split(shard.history("--match", "order:*", "--args", "total 0").splitlines()[-1])
-    assert "'order:1' | total 0 | total 5" in run(*command[2:], input="n\n", status=1).output
+    assert "'order:1' | total 0  | total 5" in run(*command[2:], input="n\n", status=1).output
     assert shard.client.hget("order:1", "total") == b"0"
     output = run(*command[2:], input="y\n").output
     assert shard.client.hgetall("order:2") == {b"total": b"7", b"seen": b"1"}
@@ -168,7 +168,7 @@ def test_later_write_over_a_damaged_field_or_value_is_reported_and_the_rest_is_r
 
 def test_write_by_position_is_a_conflict_if_the_value_was_damaged(shard):
     cases = {
-        "jobs": ("RPUSH K j1 j2", "LPUSH K bad", "LTRIM K 1 -1"),
+        "tasks": ("RPUSH K j1 j2", "LPUSH K bad", "LTRIM K 1 -1"),
         "capped": ("RPUSH K b a", "LPUSH K bad; LTRIM K 0 1", "LPUSH K c; LTRIM K 0 1"),
         "slots": ("RPUSH K a b", "LPUSH K bad", "LSET K 1 A"),
         "ranks": ("ZADD K 1 a 2 b", "ZADD K 0 bad", "ZREMRANGEBYRANK K 0 0"),
