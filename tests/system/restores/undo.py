@@ -238,6 +238,11 @@ class UndoRun:
             write, is_hit = self.writes[index], old_replies[index][1:2] != new_replies[index][1:2]
             if is_hit and write.keys[0] not in conflicts and not (write.name == "HSET" and write.keys[0] in overwritten):
                 raise Finding(f"{write.request} hits another element or value, but is not listed")
+        differing = [  # A field that is overwritten is no ground for a conflict.
+            index
+            for index in differing
+            if self.writes[index].name != "HSET" or old_replies.get(index, [])[-1:] != new_replies[index][-1:]
+        ]
         if unfounded := {
             key for key in conflicts if _get_tag(key) not in {_get_tag(self.writes[i].keys[0]) for i in differing}
         }:
