@@ -236,7 +236,9 @@ class UndoRun:
         differing = [index for index, reply in new_replies.items() if old_replies.get(index, "") != reply]
         for index in filter(old_replies.__contains__, differing):
             write, is_hit = self.writes[index], old_replies[index][1:2] != new_replies[index][1:2]
-            if is_hit and write.keys[0] not in conflicts and not (write.name == "HSET" and write.keys[0] in overwritten):
+            if write.name == "HSET":  # Once an undo has begun, `old` is no longer what each write has met.
+                is_hit &= not before and write.phase < len(self.starts) and write.keys[0] not in overwritten
+            if is_hit and write.keys[0] not in conflicts:
                 raise Finding(f"{write.request} hits another element or value, but is not listed")
         differing = [  # A field that is overwritten is no ground for a conflict.
             index
