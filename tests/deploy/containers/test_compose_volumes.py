@@ -44,7 +44,8 @@ def fill_volumes(nodes: ComposeCluster) -> None:
         assert nodes.container(index).put_archive("/data", archive.getvalue())
 
 
-def test_old_volumes_open_and_writes_survive_killing_all_containers(engine: Engine, base: str) -> None:
+def test_old_volumes_open_and_writes_survive_killing_all_containers(engine: Engine, base: str, monkeypatch) -> None:
+    monkeypatch.setenv("HASHSLOT_NO_PASSWORD", "yes")  # The upgrade step, for the first start only.
     program = compose_commands().get("v2") or skip_or_fail(INSTALL["v2"])
     old = {f"old:{number}": str(number) for number in range(300)}
     expected = {key: None if key_slot(key.encode()) in SLOTS_WITHOUT_SNAPSHOT else value for key, value in old.items()}
@@ -63,6 +64,7 @@ def test_old_volumes_open_and_writes_survive_killing_all_containers(engine: Engi
                 assert cluster.set(f"new:{number}", number)
         nodes.compose.run("kill")
         nodes.compose.down()
+        monkeypatch.setenv("HASHSLOT_NO_PASSWORD", "")
         nodes.compose.run("up", "--wait")
         with redis.RedisCluster(host=HOST, port=7000, decode_responses=True) as cluster:
             assert {key: cluster.get(key) for key in expected} == expected

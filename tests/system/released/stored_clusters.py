@@ -85,6 +85,8 @@ def start_member(volumes, ports, port, command=COMPOSE_COMMAND):
         "HASHSLOT_DIR": str(volumes / hosts[port]),
         "SKIP_DROP_PRIVS": "1",
     }
+    if not (volumes / hosts[port] / "protection.json").exists():  # The upgrade step for a volume of 0.7 or earlier.
+        environment["HASHSLOT_NO_PASSWORD"] = "yes"
     options = [*command, "--shutdown-on-sigterm", "failover", "--bind", "127.0.0.1"]
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(socket, "gethostname", lambda: hosts[port])
