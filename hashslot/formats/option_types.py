@@ -36,18 +36,23 @@ class OptionType(click.ParamType):  # type: ignore[type-arg]
 class Duration(OptionType):
     """A duration such as 500ms, 30s or 2min."""
 
-    def __init__(self, minimum: float = 0, maximum: float = float("inf"), unit: str = "s") -> None:
+    def __init__(
+        self, minimum: float = 0, maximum: float = float("inf"), unit: str = "s", *, needs_unit: bool = False
+    ) -> None:
         """Define an option type for durations from `minimum` to `maximum`.
 
-        `unit` is the unit of both limits, of the parsed value, and of input that names no unit.
+        `unit` is that of both limits and of the parsed value. Unless input `needs_unit`, it is also the default there.
         """
         super().__init__("time", self._parse_in_range)
         self._minimum, self._maximum, self._unit = minimum, maximum, unit
+        self._needs_unit = needs_unit
 
     def _parse_in_range(self, text: str) -> float:
         """Return the duration `text`, as an integer if it is one. Raises: ValueError if it is invalid or out of range."""
-        from hashslot.formats.units import parse_duration
+        from hashslot.formats.units import has_time_unit, parse_duration
 
+        if self._needs_unit and not has_time_unit(text):
+            raise ValueError(f"{text!r} needs a unit, as in 6h")
         duration = float(parse_duration(text, self._unit))
         if duration < self._minimum:
             raise ValueError(f"{text} is too short. The minimum is {self._minimum}{self._unit}")

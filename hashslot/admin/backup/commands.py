@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 import click
 
 from hashslot.admin.options import PLAN_OPTIONS, admin_command, confirm_plan
-from hashslot.formats.option_types import ADDRESS, ADDRESS_FOR_WRITES, OptionType, warn_about_unused_parts
+from hashslot.formats.option_types import ADDRESS, ADDRESS_FOR_WRITES, Duration, OptionType, warn_about_unused_parts
 from hashslot.formats.printing import echo
 from hashslot.formats.sentences import end_sentence
 
@@ -40,21 +40,12 @@ backup_commands = click.Group()
 """Holds the commands until `cli.py` adds them to `hashslot cluster`."""
 
 
-def _parse_interval(text: str) -> float:
-    """Return the seconds in `text`. It needs a unit, because backups in quick succession displace all older ones."""
-    from hashslot.formats.units import has_time_unit, parse_duration
-
-    if not has_time_unit(text) or parse_duration(text, "s") < 1:
-        raise ValueError(f"{text!r} needs a unit, as in 6h, and must be at least 1s")
-    return parse_duration(text, "s")
-
-
 @admin_command(backup_commands, "backup")
 @click.option("--allow-incomplete", is_flag=True, help="Back up even if keys are discarded, or a restore has not finished.")
 @click.option("--keep", type=click.IntRange(1), metavar="N", help="Use a dated subdirectory of DIR, and keep the last N.")
 @click.option(
     "--every",
-    type=OptionType("time", _parse_interval),
+    type=Duration(1, needs_unit=True),  # Backups in quick succession would displace all older ones.
     help="With --keep, go on making backups at this interval, such as 6h.",
 )
 @click.argument("entry", metavar="ADDRESS", type=ADDRESS)

@@ -56,6 +56,7 @@ OTHERS = [
     "cluster restore-discarded {}",
     "cluster dismiss-discarded {}",
     "cluster restore {} .",
+    "cluster undo {} . --since 2m --until 1m",
     "status {}",
     "logs {}",
     "down {}",
@@ -64,6 +65,7 @@ OTHERS = [
     # A login in the wrong place.
     "{}",
     "cluster info 127.0.0.1:PORT {}",
+    "cluster history {}",
     "rdb check {}",
     "aof {}",
     "help {}",

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import Executor, Future
 from contextlib import nullcontext, suppress
 from importlib import import_module
-from pkgutil import iter_modules
+from pkgutil import walk_packages
 from typing import Any
 
 from click.testing import CliRunner, Result
@@ -28,7 +28,11 @@ from tests.system.generated.connection import PATIENCE_S, ConnectionLost, ErrorR
 from tests.system.generated.world import PASSWORD, World
 
 RECOVERY_S = 45.0
-_TOOL_MODULES = [import_module(f"hashslot.admin.{module.name}") for module in iter_modules(hashslot.admin.__path__)]
+_TOOL_MODULES = [
+    import_module(module.name)
+    for module in walk_packages(hashslot.admin.__path__, "hashslot.admin.")
+    if module.name.split(".")[2] in ("members", "moves", "remote")
+]
 
 
 class _InlineExecutor(Executor):

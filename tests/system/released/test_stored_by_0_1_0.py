@@ -65,7 +65,7 @@ def test_old_cluster_json_loads(tmp_path: Path) -> None:
     directory = Path(shutil.copytree(STORED / "cluster", tmp_path / "cluster"))
     manifest = cluster_dir.read_manifest(directory)
     assert manifest is not None
-    assert (manifest.nodes, manifest.replicas, manifest.port, manifest.options) == (4, 1, 19307, ()), (
+    assert (manifest.nodes, manifest.replicas, manifest.port, manifest.options.arguments) == (4, 1, 19307, []), (
         "options were not noted"
     )
     members = cluster_dir.load_membership(directory, manifest, Config())
