@@ -12,7 +12,6 @@ import random
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -39,6 +38,7 @@ from hashslot.node.commands.server.rehearse_state import record_startup_config
 from hashslot.node.memory.accounting import exclude_imports
 from hashslot.node.memory.collector import CollectorPolicy
 from hashslot.node.native.choice import ENGINE
+from hashslot.node.net import clock
 from hashslot.node.net.clock import monotonic_ms
 from hashslot.node.net.cluster_bus.bus_protection import validate_bus_protection
 from hashslot.node.net.cluster_bus.cluster_settings import build_cluster_settings
@@ -241,7 +241,7 @@ def _create_server(config: Config, arguments: Sequence[str], early_sockets: Clie
 def _keep_logins(config: Config, server: NodeServer) -> None:
     """Apply the changes of logins that the node has kept, and keep further ones. Raises: StartError if they are damaged."""
     try:
-        kept = kept_logins.KeptLogins(config, server.node.users, lambda: time.time_ns() // 1_000_000)
+        kept = kept_logins.KeptLogins(config, server.node.users, lambda: clock.wall_ns() // 1_000_000)
     except ValueError as error:
         path = Path(login_changes.FILE_NAME).absolute()
         raise StartError(f"{path} is damaged ({error}). Delete it, and check the node's users.") from None
