@@ -351,7 +351,10 @@ def test_crashed_primary_with_a_new_volume_rejoins_as_a_replica_of_its_successor
 def test_job_of_the_cronjob_backs_up_all_keys(api: ControlPlane, pods: Pods) -> None:
     api.kubectl("apply", "--validate=strict", "-f", "deploy/kubernetes/backup.yaml")
     run_documented(api, "backup")
-    assert re.search(rf"The backup in /backups/20\S+ is complete: {len(DATA)} keys", api.kubectl("logs", "job/first-backup"))
+    with connect_cluster(pods) as cluster:
+        count = cluster.dbsize(target_nodes=redis.RedisCluster.PRIMARIES)
+    assert count >= len(DATA)
+    assert re.search(rf"The backup in /backups/20\S+ is complete: {count} keys", api.kubectl("logs", "job/first-backup"))
     api.kubectl("delete", "pods", "--selector=job-name=first-backup")
 
 
