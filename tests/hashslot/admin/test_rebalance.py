@@ -183,7 +183,7 @@ def test_hung_replica_pauses_the_balancer_and_delays_no_command(tmp_path, monkey
         assert [event.kind for event in events if event.kind != "paused"][:3] == ["sampling", "moving", "moved"]
 
 
-def test_load_of_scripts_is_balanced_only_where_the_statistics_cover_it(nodes):
+def test_load_of_scripts_is_balanced_only_where_the_statistics_cover_it(nodes, monkeypatch):
     first, slots = nodes[0], find_slots(nodes[0], 6)
     script = "local sum = 0 for i = 1, 20000 do sum = sum + i end return redis.call('incr', KEYS[1])"
     others = [(node, KEYS[find_slots(node, 1)[0]]) for node in nodes]
@@ -207,11 +207,11 @@ def test_load_of_scripts_is_balanced_only_where_the_statistics_cover_it(nodes):
     balancer = Balancer(parse_host_port(first.address), ConnectOptions(), events.append, "cpu", FAST)
     samples_left = iter(range(5, -1, -1))
 
-    def pass_interval(seconds):
+    def pass_interval(_is_stopped, seconds):
         send_load(seconds)
         balancer.interrupt.stop_requested = not next(samples_left)
 
-    balancer._sleep = pass_interval
+    monkeypatch.setattr("hashslot.admin.balancing.balancer.wait_until", pass_interval)
     balancer.run()
     assert [event.kind for event in events] == ["sampling", "paused"] and "EVAL" in events[1].text
     assert count_per_node(first, slots) == [6]
