@@ -384,7 +384,7 @@ def test_swallowed_signal_or_lost_launcher_ends_with_the_findings_so_far(run, op
 
         @pytest.fixture(scope="session")
         def stop_launcher(redis_node_proc):
-            process = redis_node_proc._parts.group._launcher._process
+            process = redis_node_proc._parts.group._launcher.close.args[0]
             yield lambda: process.terminate() or process.wait()
             redis_node_proc.reset()
 
