@@ -30,7 +30,8 @@ spec:
             - name: backup
               image: hashslot
               imagePullPolicy: IfNotPresent
-              command: [hashslot, cluster, backup, "hashslot:6379", /backups, --keep, "28"]
+              # The address of one pod, because the Service may send each connection to another.
+              command: [hashslot, cluster, backup, "hashslot-0.hashslot-nodes:6379", /backups, --keep, "28"]
               env:
                 - name: HASHSLOT_AUTH
                   valueFrom:

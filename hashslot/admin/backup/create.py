@@ -36,7 +36,7 @@ class _ShardJob:
         self.owner, self.path = owner, path
         self.unfinished_path = path.with_name(path.name + _UNFINISHED_SUFFIX)
         self.slots = primaries.list_slot_ranges(owner)
-        self.download = SnapshotDownload(owner.host, primaries.connect_options)
+        self.download = SnapshotDownload(owner, primaries.connect_options)
 
     def receive(self, created: list[Path]) -> SnapshotPosition:
         """Download the snapshot to `unfinished_path`, append that path to `created`, and return the snapshot's position.

@@ -12,9 +12,9 @@ from typing import IO
 from msgspec import Struct
 
 from hashslot.admin.remote.connection import AdminConnection, AdminError, ErrorReply, NodeUnreachable
+from hashslot.admin.restoring.copies import read_run_id
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import parse_info_fields, reply_to_text
-from hashslot.formats.host_port import HostPort
 from hashslot.health.observed import get_server_name
 
 _CAPABILITIES = ("eof", "psync2", "hashslot", "restore-chunk", "setslot")
@@ -38,14 +38,16 @@ class SnapshotPosition(Struct, frozen=True):
 
 
 class SnapshotDownload:
-    """Copies a snapshot of the server at `host`. Another thread may read `size`, and set `cancelled`.
+    """Copies a snapshot of the server behind `owner`, on a connection of its own.
 
+    Another thread may read `size`, and set `cancelled`.
     If it `follows`, the connection stays open for `read_stream`, and the caller must `close` it.
     """
 
-    def __init__(self, host: HostPort, connect_options: ConnectOptions, *, follows: bool = False) -> None:
-        self.host, self._follows = host, follows
-        self._connection = AdminConnection(host, connect_options, has_answered=True)
+    def __init__(self, owner: AdminConnection, connect_options: ConnectOptions, *, follows: bool = False) -> None:
+        self.host, self._follows = owner.host, follows
+        self._run_id = read_run_id(owner)
+        self._connection = AdminConnection(owner.host, connect_options, has_answered=True)
         self.size = 0
         self.digest = hashlib.sha256()
         self.cancelled = threading.Event()
@@ -72,6 +74,8 @@ class SnapshotDownload:
     def _try_download(self, file: IO[bytes]) -> SnapshotPosition | None:
         """Do the work of `run`. If the snapshot is older than the first attempt, wait for its end and return None."""
         self.close()
+        if read_run_id(self._connection) != self._run_id:  # A load balancer would give us another shard's keys.
+            raise AdminError(f"{self.host} has restarted, or leads to several servers. Give the address of one node")
         if self._start_offset is None:
             self._start_offset = read_offset(self._connection)
         server, stream, reply = self._request_sync("?", -1)

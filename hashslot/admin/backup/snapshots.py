@@ -50,7 +50,7 @@ def take_snapshot(
     for number, owner in enumerate(primaries.list_owners(), 1):
         files.append(ShardFile(directory / f"shard-{number}.rdb", primaries.list_slot_ranges(owner)))
         download = (
-            ScanDownload(owner.host, options, room) if room else SnapshotDownload(owner.host, options, follows=bool(changes))
+            ScanDownload(owner.host, options, room) if room else SnapshotDownload(owner, options, follows=bool(changes))
         )
         jobs[download] = partial(receive, download, files[-1].path)
     receive_snapshots(primaries, jobs)

@@ -79,7 +79,7 @@ def _wait_for_count(owner: AdminConnection, request: tuple[CommandArg, ...], cou
 
 def read_run_ids(primaries: Primaries) -> dict[AdminConnection, str]:
     """Return the ID that each owner of slots has chosen at its start. Raises: AdminError."""
-    return {owner: _read_run_id(owner) for owner in primaries.list_owners()}
+    return {owner: read_run_id(owner) for owner in primaries.list_owners()}
 
 
 def require_same_primaries(primaries: Primaries, run_ids: dict[AdminConnection, str]) -> None:
@@ -89,10 +89,10 @@ def require_same_primaries(primaries: Primaries, run_ids: dict[AdminConnection, 
     """
     hosts = {server.host for server in primaries.connections}
     for server, run_id in run_ids.items():
-        if server.host not in hosts or _read_run_id(server) != run_id:
+        if server.host not in hosts or read_run_id(server) != run_id:
             raise AdminError(f"{server.host} has restarted or is no longer a primary, so restored keys may have been lost")
 
 
-def _read_run_id(server: AdminConnection) -> str:
+def read_run_id(server: AdminConnection) -> str:
     """Return the ID that `server` has chosen at its start. Raises: AdminError."""
     return parse_info_fields(server.execute("INFO", "server")).get("run_id", "")

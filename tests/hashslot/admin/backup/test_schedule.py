@@ -4,6 +4,8 @@ import signal
 
 import pytest
 
+from hashslot.admin.backup import download
+from hashslot.admin.remote.connection import AdminConnection, parse_host_port
 from tests.support.admin_tool import run
 from tests.support.faults.clocks import pass_second
 from tests.support.processes.forked import fork
@@ -64,3 +66,10 @@ def test_repeated_backups_outlast_a_failure(single, tmp_path):
     finally:
         process.send_signal(signal.SIGTERM)
     assert process.wait(30) == 130
+
+
+def test_address_that_leads_to_several_servers_gives_no_backup(single, tmp_path, monkeypatch):
+    first, second = single(), parse_host_port(single().address)
+    monkeypatch.setattr(download, "AdminConnection", lambda _, *args, **kwargs: AdminConnection(second, *args, **kwargs))
+    assert "leads to several servers" in run("backup", first.address, tmp_path / "bk", "--keep", 1, status=1).output
+    assert list_backups(tmp_path / "bk") == []
