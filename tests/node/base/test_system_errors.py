@@ -48,7 +48,7 @@ def test_start_is_retried_after_a_chosen_port_was_taken(taken_ports, monkeypatch
     monkeypatch.setattr(Launcher, "prepare", lose_port)
     monkeypatch.setattr(control.signal, "signal", lambda *_: None)
     with pytest.raises(LaunchError):
-        control._start_cluster(LaunchOptions(port=0))
+        control._start_cluster(LaunchOptions(port=0), None)
     assert len(attempts) == 3
 
 
