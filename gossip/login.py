@@ -43,7 +43,7 @@ class LoginStep(IntEnum):
 
 
 class Feature(IntFlag):
-    """What a connector announces in its HELLO. Version 0.8 announces nothing."""
+    """The login features that a connector announces in its HELLO. Version 0.8 announces nothing."""
 
     SEVERAL_PROOFS = 1
     """ACCEPT may have an HMAC for each key. Otherwise it has one, with a key that the connector has proved."""
@@ -53,7 +53,7 @@ class Feature(IntFlag):
 
 
 class LoginLevel(IntEnum):
-    """What a node requires of a new link. It rises when every member has shown that it meets the next level."""
+    """The proof that a node requires of a new link. It rises when every member has shown that it meets the next level."""
 
     NONE = 0
     DIGEST = 1

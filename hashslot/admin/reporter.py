@@ -1,6 +1,6 @@
-"""How an operation on a cluster talks to whoever runs it. Performs I/O: the terminal.
+"""How an operation on a cluster reports to its caller. Performs I/O: the terminal.
 
-An operation prints nothing. It returns its result, and gives its plan, its questions and its progress to a `Reporter`. The
+An operation that takes a `Reporter` returns its result, and gives the reporter its plan, its questions and its progress. The
 commands pass a `TerminalReporter`, and the lab, the experiments and the fixtures a plain one.
 """
 

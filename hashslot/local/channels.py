@@ -1,6 +1,6 @@
 """The channels on which a launcher receives the requests of `remote_control/messages.py`. Performs I/O: pipes, a socket.
 
-A launcher that a program has started for itself reads its standard input, which also tells it when that program has ended.
+A launcher that a program has started for itself reads its standard input, which closes when that program ends.
 That of `hashslot up` has a socket in the cluster's directory, where any later command finds it. Windows has only the first
 kind, because those commands do not work there. The minimal supervisor imports this module, so it must import almost nothing.
 """

@@ -1,4 +1,4 @@
-"""What durable storage is, for nodes, launchers and health checks. No I/O.
+"""The definition of durable storage, for nodes, launchers and health checks. No I/O.
 
 With it, a synchronous node knows after any restart that its files have all acknowledged writes. Such a node ignores
 `no-appendfsync-on-rewrite`, so that setting does not count.

@@ -1,4 +1,4 @@
-"""What deploy/add_shard does to docker-compose.yml."""
+"""The changes that deploy/add_shard makes to docker-compose.yml."""
 
 import re
 import shutil

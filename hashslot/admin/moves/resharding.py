@@ -26,7 +26,7 @@ from hashslot.placement.moves import Move, MoveError, plan_rebalance, plan_resha
 
 
 class MoveResult(Struct, frozen=True):
-    """What an operation has moved: a number of slots, with the `methods` "atomic", "classic" or both."""
+    """The number of slots that an operation has moved, with the `methods` "atomic", "classic" or both."""
 
     slot_count: int = 0
     methods: frozenset[str] = frozenset()

@@ -51,7 +51,7 @@ def decode_selection(encoded: bytes) -> WriteSelection:
 
 
 class UndoScope:
-    """What `selection` affects among `transactions`, which are all from some second on.
+    """The scope of `selection` among `transactions`, which are all from some second on.
 
     Attributes:
         counts: The selected writes, by command.
