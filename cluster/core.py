@@ -250,6 +250,11 @@ class ClusterCore:
         """Return whether a majority of the voters is neither suspected nor known to have failed."""
         return sum(not voter.is_down for voter in self.list_voters()) >= quorum(self.voter_count)
 
+    def has_met_majority(self) -> bool:
+        """Return whether a majority of the voters has answered this node since its start, or there are no voters yet."""
+        answers = sum(voter is self.myself or voter.has_answered for voter in self.list_voters())
+        return not self.is_inquiring and (not self.voter_count or answers >= quorum(self.voter_count))
+
     def list_voters(self) -> list[Member]:
         """Return the primaries that count toward majorities.
 

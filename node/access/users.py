@@ -104,6 +104,8 @@ class Users:
         """Whether a command has changed a user since the start, or since the ACL file was last loaded or saved."""
         self.change_listeners: list[Callable[[], None]] = []
         """Called after the users or `has_unsaved_changes` may have changed."""
+        self.are_confirmed: Callable[[], bool] = lambda: True
+        """Returns whether the node can rule out that it has missed a change of the cluster's users while it was down."""
         self._unrestricted = _list_unrestricted(self.by_name)
         self._permissions: dict[str, list[SelectorPermissions]] = {}
         """Compiled selectors by user name, built on first use and dropped when the user changes."""
@@ -325,7 +327,8 @@ class Users:
     def authenticate(self, client: Client, name: bytes, password: bytes, args: Args) -> None:
         """Authenticate `client` as the user `name`. `args` is the AUTH or HELLO request, for ACL LOG.
 
-        Raises: CommandError (WRONGPASS) if the user is unknown or disabled, or the password is wrong.
+        Raises: CommandError (WRONGPASS) if the user is unknown or disabled, or the password is wrong; and as
+        `_check_confirmed` does.
         """
         secret_file = self._config.launcher_secret_file
         if secret_file and is_launcher_login(secret_file, name, password):
@@ -336,7 +339,16 @@ class Users:
         if user is None or not user.accepts_digest(digest):
             self._log_denial(client, DenialReason.AUTH, args, args[0], to_text(name))
             raise CommandError(errors.WRONG_PASS)
+        self._check_confirmed(user)
         self._set_client_user(client, user, digest)
+
+    def _check_confirmed(self, user: User) -> None:
+        """Raise CommandError (CLUSTERDOWN) if the cluster may have revoked `user` while this node was down.
+
+        The default user and the nodes' own are exempt, so that an operator can repair a cluster that has lost its majority.
+        """
+        if user.name not in (DEFAULT_USER, self._config.masteruser) and not self.are_confirmed():
+            raise CommandError(errors.USERS_UNCONFIRMED)
 
     def must_hide_masterauth(self, client: Client) -> bool:
         """Return whether `masterauth` is the launcher's secret, and `client` has not logged in with that.
@@ -356,11 +368,12 @@ class Users:
     def authenticate_by_certificate(self, client: Client, name: str) -> bool:
         """Authenticate `client` as the user `name` from its TLS certificate.
 
-        Return False if the user is unknown or disabled.
+        Return False if the user is unknown or disabled. Raises: CommandError as `_check_confirmed` does.
         """
         user = self.by_name.get(name)
         if user is None or not user.enabled:
             return False
+        self._check_confirmed(user)
         self._set_client_user(client, user, b"")
         return True
 

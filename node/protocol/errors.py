@@ -20,6 +20,10 @@ MASTER_DOWN = "MASTERDOWN Link with MASTER is down and replica-serve-stale-data 
 OUT_OF_MEMORY = "OOM command not allowed when used memory > 'maxmemory'."
 COMMIT_OVERDUE = "CLUSTERDOWN This primary cannot commit an earlier write, and may be partitioned. Retry later."
 FAILOVER_OVERDUE = "CLUSTERDOWN A manual failover has paused writes, and has not ended yet. Retry later."
+USERS_UNCONFIRMED = (
+    "CLUSTERDOWN This node has not reached a majority since it started, so its users may be outdated. Retry later, or log "
+    "in as the default user or the masteruser."
+)
 NO_REPLICAS = "NOREPLICAS Not enough good replicas to write."
 SAVE_FAILED = (
     "MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to disk. Commands that may "

@@ -8,6 +8,7 @@ a change lasts.
 The file is the only record, so `hashslot up` and `restart` delete it when the cluster's options have its changes.
 """
 
+import math
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
@@ -50,6 +51,8 @@ class KeptLogins:
         self._directory = Path(config.dir).absolute()
         self._logins = describe_logins(config, users.by_name)
         """The values of the entries when the file was last brought up to date."""
+        self._acl_file_ms = Path(config.aclfile).stat().st_mtime * 1000 if config.aclfile else math.inf
+        """When the users were configured, if that is known. A later change on another member overrules them."""
         stored = read_changes(self._directory)
         changes = select_lasting(stored, self._logins)
         password = changes.get("requirepass")
@@ -143,7 +146,12 @@ class KeptLogins:
             own = read_changes(self._directory)
             configured = self._logins | {name: change.configured for name, change in own.items()}
             offered = {name: change for name, change in decode_changes(data).items() if name.startswith(USER_PREFIX)}
-            latest = choose_latest([own, select_lasting(offered, configured)])
+            overruling = {
+                name: Decision(configured.get(name, b""), change.value, change.changed_ms)
+                for name, change in offered.items()
+                if change.changed_ms > self._acl_file_ms
+            }
+            latest = choose_latest([own, select_lasting(offered, configured), overruling])
             later = {name: change for name, change in latest.items() if change != own.get(name)}
             if not later:
                 return

@@ -246,7 +246,7 @@ def _keep_logins(config: Config, server: NodeServer) -> None:
         path = Path(login_changes.FILE_NAME).absolute()
         raise StartError(f"{path} is damaged ({error}). Delete it, and check the node's users.") from None
     if server.bus is not None:
-        server.bus.logins.shared_users = kept
+        server.bus.logins.share_users(kept)
 
 
 def _log_target(config: Config) -> None:

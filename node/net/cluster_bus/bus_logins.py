@@ -7,7 +7,8 @@ can be upgraded, or get its first password, one node at a time. A new node has n
 The proof of the password itself, and not of the digest that ACL LIST shows, becomes required in the same way. A revoked
 password is treated likewise: the links that have used it are closed once no member depends on it.
 
-A node with `keep-changes` also asks each member once, at the end of a login, what commands have changed about users.
+A node with `keep-changes` also asks each member once, at the end of a login, what commands have changed about users. The
+answer precedes that member's first PONG. So a node that a majority has answered has every change that reached a majority.
 """
 
 import asyncio
@@ -72,7 +73,7 @@ class BusLogins:
         self._links, self._loop, self._save = links, loop, save
         self._keys: dict[LoginLevel, Keys] = {}
         """Emptied after a change of the users."""
-        self.shared_users: SharedUsers | None = None
+        self._shared_users: SharedUsers | None = None
         self._answered: set[NodeId] = set()
         """The members whose users this node has taken."""
         self._first_links: set[BusConnection] = set()
@@ -115,9 +116,14 @@ class BusLogins:
         self._cluster.set_bus_login(self._choose_level())
         self._review_soon()
 
+    def share_users(self, shared_users: SharedUsers) -> None:
+        """Exchange the changes of `shared_users` with the members, and hold back logins until a majority has sent theirs."""
+        self._shared_users = shared_users
+        self._users.are_confirmed = lambda: self._is_open_to_all or self._cluster.has_met_majority()
+
     async def wait_for_users(self) -> None:
         """Wait until each member that can be reached has sent its users, unless anyone may do anything on this node."""
-        if self.shared_users is None or self._is_open_to_all:
+        if self._shared_users is None or self._is_open_to_all:
             return
         self._first_links = {
             link for link in self._links.values() if link.outgoing and (link.login.wants_users or not link.is_open)
@@ -143,7 +149,7 @@ class BusLogins:
 
     def on_open(self, link: BusConnection) -> None:
         """Start the login of the new `link`, and admit it at once unless the login is required."""
-        if link.outgoing and self.shared_users is not None:
+        if link.outgoing and self._shared_users is not None:
             member = self._cluster.member_of_link(link.id)
             link.login.wants_users = member is not None and member.id not in self._answered
         if link.outgoing and (self.keys.offered or link.login.wants_users):
@@ -185,18 +191,18 @@ class BusLogins:
     def _send_users(self, link: BusConnection) -> None:
         """Answer the request for the users on `link`. The answer is empty if there is nothing that the peer may see."""
         link.login.wants_users = False
-        data = self.shared_users.export_users() if self.shared_users is not None and self._may_share_users(link) else b""
+        data = self._shared_users.export_users() if self._shared_users is not None and self._may_share_users(link) else b""
         link.send_login(build_step(LoginStep.USERS, data))
 
     def _take_users(self, link: BusConnection, data: bytes) -> None:
         """Process `data`, the answer to the request for the users on `link`. A repeated login may bring a second one."""
-        if not link.outgoing or not link.login.wants_users or self.shared_users is None:
+        if not link.outgoing or not link.login.wants_users or self._shared_users is None:
             return
         link.login.wants_users = False
         if link.is_admitted and self._may_share_users(link) and (member := self._cluster.member_of_link(link.id)):
             self._answered = {member.id, *(node for node in self._answered if node in self._cluster.members)}
             if data:
-                self.shared_users.import_users(data, link.peer)
+                self._shared_users.import_users(data, link.peer)
         self._stop_waiting_for_users(link)
 
     def _stop_waiting_for_users(self, link: BusConnection) -> None:

@@ -1,7 +1,9 @@
 """Whole nodes with passwords: who can use their bus, and that they stay one cluster while the passwords change."""
 
 import asyncio
+import os
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -12,9 +14,10 @@ from hashslot.gossip.login import NONCE_BYTES, Keys, LinkLogin, LoginLevel, Logi
 from hashslot.gossip.messages import MessageType, Ping
 from hashslot.node.access.bus_keys import derive_keys, has_password
 from hashslot.node.access.user import hash_password
+from hashslot.node.net.clients.certificate_login import authenticate_tls_client
 from hashslot.node.net.cluster_bus import bus_logins
 from hashslot.node.runtime.kept_logins import KeptLogins
-from tests.support.fakes.machines import ME, B, C
+from tests.support.fakes.machines import ME, B, C, D
 from tests.support.simulated.network import NetworkLoop
 from tests.support.simulated.shards import PORTS, E, Shards, connect_wire_client
 from tests.support.simulated.world import IP, World
@@ -329,7 +332,7 @@ def keep_logins(world, node):
     member = world.nodes[node]
     for name in ("app", "ops"):  # As options would.
         member.node.users.set_user(name.encode(), [b"on", b">" + name.encode()])
-    member.io.bus.logins.shared_users = KeptLogins(member.node.config, member.node.users, lambda: member.node.now_ms)
+    member.io.bus.logins.share_users(KeptLogins(member.node.config, member.node.users, lambda: member.node.now_ms))
 
 
 @pytest.mark.parametrize("starts_first", [False, True])
@@ -390,3 +393,76 @@ def test_saved_deletion_overrules_a_member_that_has_missed_it(tmp_path):
         keep_logins(world, node)
         world.advance(500)
     assert [world.nodes[node].node.users.get("temporary") for node in (E, ME)] == [None, None]
+
+
+@pytest.mark.parametrize("stale", [(E,), (ME,), (ME, D, E)])
+def test_restarted_nodes_in_a_minority_let_no_revoked_user_in_and_admit_the_others_once_a_majority_answers(stale):
+    world = start_cluster()
+    for node in PORTS:
+        keep_logins(world, node)
+    world.kill(*stale)
+    others = [node for node in PORTS if node not in stale]
+    for node in others:
+        run(world.nodes[node], "ACL", "DELUSER", "app")
+    world.kill(*others)
+    for node in stale:
+        world.start_again(node)
+        keep_logins(world, node)
+    world.advance(1000)
+    for node in stale:
+        replies = world.pipeline(node, "AUTH app app", "HELLO 2 AUTH app app", "KEYS *", "AUTH app wrong", "AUTH old")
+        assert [str(reply).split()[0] for reply in replies] == ["-CLUSTERDOWN"] * 2 + ["-NOAUTH", "-WRONGPASS", "b'OK'"]
+    for node in others:
+        world.start_again(node)
+        keep_logins(world, node)
+    clients = []
+    for _ in range(100):
+        clients += [world.send(node, "AUTH app app") for node in stale]
+        world.advance(10)
+    assert b"OK" not in [reply for client in clients for reply in client.replies]
+    world.kill(*others)  # A later outage locks no user out.
+    world.advance(3 * TIMEOUT_MS)
+    for node in stale:
+        assert world.pipeline(node, "AUTH ops ops") == [b"OK"]
+
+
+@pytest.mark.parametrize("is_edited_later", [False, True])
+def test_later_one_of_an_acl_file_and_a_saved_deletion_on_another_member_wins(tmp_path, is_edited_later):
+    world = Shards()
+
+    def start_with_file(node):
+        member = world.nodes[node]
+        member.node.config.load("aclfile", [str(tmp_path / node)])
+        member.node.users.load()
+        member.io.bus.logins.share_users(KeptLogins(member.node.config, member.node.users, lambda: member.node.now_ms))
+
+    def write_file(node):
+        (tmp_path / node).write_text("user app on >app\n")
+        os.utime(tmp_path / node, (world.nodes[ME].node.now_ms / 1000,) * 2)
+
+    for node in (ME, E):
+        write_file(node)
+        start_with_file(node)
+    world.kill(E)
+    world.advance(100)
+    run(world.nodes[ME], "ACL", "DELUSER", "app")
+    run(world.nodes[ME], "ACL", "SAVE")
+    world.advance(100)
+    if is_edited_later:
+        write_file(E)
+    world.start_again(E)
+    start_with_file(E)
+    world.advance(500)
+    assert (world.nodes[E].node.users.get("app") is not None) == is_edited_later
+
+
+def test_certificate_of_an_unconfirmed_user_gets_an_error_and_its_connection_is_closed():
+    world = start_cluster(tls_auth_clients_user="CN")
+    world.kill(*PORTS)
+    world.start_again(E)
+    keep_logins(world, E)
+    member, transport = world.nodes[E], Mock()
+    member.client.tls, member.client.authenticated = True, False
+    transport.get_extra_info("encryption").get_peer_names.return_value = ["app"]
+    assert not authenticate_tls_client(member.node, member.client, transport)
+    assert transport.write.call_args.args[0].startswith(b"-CLUSTERDOWN ") and transport.close.called
