@@ -28,10 +28,10 @@ from hashslot.node.replication.compatibility import (
     SHARD_CAPABILITY_PREFIX,
 )
 from hashslot.node.replication.history import parse_gap
+from hashslot.node.replication.payload_framing import MARK_SIZE, PayloadFraming
 from hashslot.node.text.numbers import is_replication_offset
 
 _LINE_MAX = 64 * 1024
-_MARK_SIZE = 40
 _KEYSPACE_LINE = re.compile(r"# Keyspace|db([0-9]{1,10}):")
 """A line within the reply to INFO keyspace. The line with its length counts as the reply."""
 
@@ -144,17 +144,6 @@ SyncEvent = (
 )
 
 
-class _PayloadState(Struct, kw_only=True):
-    """Progress through the payload. `length` is -1 in the `$EOF:` format."""
-
-    length: int = -1
-    mark: bytes = b""
-    read: int = 0
-    tail: bytes = b""
-    """For a raw payload in the `$EOF:` format: the last bytes received, which are held back because they may be the mark."""
-    reader: RdbReader
-
-
 class SyncSession:
     """The protocol state of one connection to a primary.
 
@@ -172,7 +161,8 @@ class SyncSession:
         self._info = info
         self._buffer = b""
         self._awaited_replies: list[str] = []
-        self._payload = _PayloadState(reader=RdbReader(relaxed=self._info.relaxed))
+        self._framing: PayloadFraming | None = None
+        self._reader = RdbReader(relaxed=info.relaxed)
 
     def first_request(self) -> bytes:
         """Return the request to send as soon as the connection is up (PING)."""
@@ -183,7 +173,7 @@ class SyncSession:
 
         None turns this off.
         """
-        self._payload.reader.bulk_loader = loader
+        self._reader.bulk_loader = loader
 
     def feed(self, data: bytes) -> list[SyncEvent]:
         """Consume bytes from the primary and return the resulting events. There are no events after `SyncFailed`."""
@@ -347,85 +337,58 @@ class SyncSession:
 
         Any other line fails the session, which is reported in `events`.
         """
-        payload = self._payload
-        if text.startswith("$EOF:") and len(text) == 5 + _MARK_SIZE:
-            payload.mark = text[5:].encode()
-        elif text.startswith("$") and text[1:].isdigit():
-            payload.length = int(text[1:])
-        else:
+        try:
+            self._framing = PayloadFraming(text)
+            self.step = SyncStep.PAYLOAD
+        except ValueError:
             self._fail(f"the primary sent no payload: {text}", events)
-            return
-        self.step = SyncStep.PAYLOAD
 
     def _consume_payload(self, chunk: bytes, events: list[SyncEvent]) -> None:
         """Process a `chunk` of the full sync's RDB: append its parsed records, or in raw mode its bytes, to `events`.
 
         Also appends `PayloadComplete` at the end of the RDB, or `SyncFailed` if it is invalid.
         """
-        payload = self._payload
-        reader = payload.reader
-        if payload.length >= 0:
-            missing = payload.length - payload.read
-            chunk, self._buffer = chunk[:missing], chunk[missing:]
-        payload.read += len(chunk)
+        framing, reader = self._framing, self._reader
+        assert framing is not None
+        size = max(framing.length, 0)
+        if self.raw_payload or not framing.mark:
+            chunk = framing.feed(chunk)
+            self._buffer = framing.rest
+        else:  # The parser finds the end by itself, so no bytes need to be searched or copied.
+            framing.read += len(chunk)
         if self.raw_payload:
-            self._emit_raw_payload(chunk, events)
+            events.append(PayloadBytes(chunk, framing.read, size))
+            if framing.is_complete:
+                self._complete_payload(events)
             return
         try:
             records = reader.feed(chunk)
-            if payload.length >= 0 and payload.read == payload.length:
+            if framing.is_complete:
                 reader.close()
         except RdbError as error:
             self._fail(f"the payload cannot be loaded: {error}", events)
             return
         if records or reader.bulk_loader is not None:
-            events.append(PayloadRecords(records, payload.read, max(payload.length, 0)))
-        if payload.length >= 0:
-            self._check_end_by_length(events)
-        elif reader.finished and len(reader.leftover) >= _MARK_SIZE:
-            self._check_end_by_mark(events)
-
-    def _emit_raw_payload(self, chunk: bytes, events: list[SyncEvent]) -> None:
-        """Append the RDB bytes `chunk` to `events` unparsed, followed by `PayloadComplete` if the RDB ends here.
-
-        The mark that ends a diskless sync is stripped. It is recognized only at the end of the input, which suffices
-        because the primary sends nothing more until it gets an ACK.
-        """
-        payload = self._payload
-        if payload.length >= 0:
-            events.append(PayloadBytes(chunk, payload.read, payload.length))
-            is_complete = payload.read == payload.length
-        else:
-            chunk = payload.tail + chunk
-            is_complete = chunk.endswith(payload.mark)
-            payload.tail = chunk[-_MARK_SIZE:]
-            events.append(PayloadBytes(chunk[:-_MARK_SIZE], payload.read - len(payload.tail), 0))
-        if is_complete:
-            self._complete_payload(events)
-
-    def _check_end_by_length(self, events: list[SyncEvent]) -> None:
-        """Append `PayloadComplete` to `events` if all bytes of an RDB announced as `$<length>` have arrived.
-
-        Appends `SyncFailed` instead if the RDB's contents end before that length.
-        """
-        payload = self._payload
-        if payload.reader.leftover:
+            events.append(PayloadRecords(records, framing.read, size))
+        if framing.mark:
+            if reader.finished and len(reader.leftover) >= MARK_SIZE:
+                self._check_end_by_mark(framing.mark, events)
+        elif reader.leftover:
             self._fail("the payload is longer than its RDB", events)
-        elif payload.read == payload.length:
+        elif framing.is_complete:
             self._complete_payload(events)
 
-    def _check_end_by_mark(self, events: list[SyncEvent]) -> None:
-        """Append `PayloadComplete` to `events` if a diskless sync's RDB is followed by its EOF mark, else `SyncFailed`."""
-        payload = self._payload
-        trailer = payload.reader.leftover
-        if trailer[:_MARK_SIZE] != payload.mark:
+    def _check_end_by_mark(self, mark: bytes, events: list[SyncEvent]) -> None:
+        """Append `PayloadComplete` to `events` if a diskless sync's RDB is followed by its `mark`, else `SyncFailed`."""
+        trailer = self._reader.leftover
+        if trailer[:MARK_SIZE] != mark:
             self._fail("the payload does not end with its mark", events)
             return
-        self._buffer = trailer[_MARK_SIZE:]
+        self._buffer = trailer[MARK_SIZE:]
         self._complete_payload(events)
 
     def _complete_payload(self, events: list[SyncEvent]) -> None:
         """Append `PayloadComplete` to `events` at the end of the RDB, and treat further input as replicated commands."""
-        self._payload = _PayloadState(reader=RdbReader(relaxed=self._info.relaxed))
+        self._framing, self._reader = None, RdbReader(relaxed=self._info.relaxed)
         self.step = SyncStep.STREAM
         events.append(PayloadComplete())

@@ -6,7 +6,6 @@ The tool never acknowledges an offset above 0, so no write waits for it or count
 import hashlib
 import threading
 from collections.abc import Iterator
-from itertools import chain
 from typing import IO
 
 from msgspec import Struct
@@ -16,11 +15,11 @@ from hashslot.admin.restoring.copies import read_run_id
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import parse_info_fields, reply_to_text
 from hashslot.health.observed import get_server_name
+from hashslot.node.replication.payload_framing import PayloadFraming
 
 _CAPABILITIES = ("eof", "psync2", "hashslot", "restore-chunk", "setslot")
 """With all but the first two, a hashslot node sends every type, and does not hold back features for this connection."""
 _LINE_BYTES_MAX = 4096
-_EOF_PREFIX = "$EOF:"
 _TRANSIENT_REFUSALS = ("LOADING", "NOMASTERLINK", "BUSY")
 _POLL_S = 0.2
 
@@ -158,24 +157,15 @@ class SnapshotDownload:
         return reply_to_text(line)
 
     def _read_payload(self, stream: Iterator[bytes]) -> Iterator[bytes]:
-        """Yield the RDB data, which either follows its length or lies between two copies of a random mark."""
-        header = self._read_line(stream)
-        stream, self._unread = chain([self._unread], stream), b""
-        if header.startswith(_EOF_PREFIX):
-            mark, held = header.removeprefix(_EOF_PREFIX).encode(), b""
-            while held != mark:
-                data = held + next(stream)
-                held = data[-len(mark) :]
-                yield data[: -len(mark)]
-        elif header.startswith("$") and header[1:].isdecimal():
-            missing = int(header[1:])
-            while missing:
-                data = next(stream)
-                self._unread = data[missing:]
-                yield data[:missing]
-                missing -= min(missing, len(data))
-        else:
-            raise AdminError(f"{self.host} did not send a snapshot")
+        """Yield the RDB data that follows the reply to PSYNC."""
+        try:
+            framing = PayloadFraming(self._read_line(stream))
+        except ValueError:
+            raise AdminError(f"{self.host} did not send a snapshot") from None
+        yield framing.feed(self._unread)
+        while not framing.is_complete:
+            yield framing.feed(next(stream))
+        self._unread = framing.rest
 
 
 def read_offset(server: AdminConnection) -> int:

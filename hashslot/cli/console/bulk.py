@@ -13,10 +13,10 @@ from hashslot.cli.console.streams import print_line, print_note, write_output
 from hashslot.cli.console.typed_replies import ERROR, TypedReply, encode_command
 from hashslot.formats.output_file import write_output_file
 from hashslot.node.base.standard_streams import get_standard_input
+from hashslot.node.replication.payload_framing import PayloadFraming
 from hashslot.node.text.quoting import quote_bytes
 
 _INPUT_BYTES = 1 << 16
-_EOF_PREFIX = b"$EOF:"
 
 
 def scan_keys(session: ConsoleSession) -> int:
@@ -130,18 +130,12 @@ def _receive_snapshot(connection: ConsoleConnection) -> Iterator[bytes]:
     data = b""
     while b"\r\n" not in data:
         data = (data + connection.receive_bytes()).lstrip(b"\n")  # Empty lines keep the connection alive.
-    header, _, data = data.partition(b"\r\n")
-    if header.startswith(_EOF_PREFIX):
-        mark = header.removeprefix(_EOF_PREFIX)
-        while (end := data.find(mark)) < 0:
-            yield data[: -len(mark)]
-            data = data[-len(mark) :] + connection.receive_bytes()
-        yield data[:end]
-    elif header.startswith(b"$") and header[1:].isdigit():
-        remaining = int(header[1:])
-        while len(data) < remaining:
-            yield data
-            remaining, data = remaining - len(data), connection.receive_bytes()
-        yield data[:remaining]
-    else:
-        raise ConsoleError(f"SYNC with master failed: {header.decode(errors='replace')}")
+    line, _, data = data.partition(b"\r\n")
+    header = line.decode(errors="replace")
+    try:
+        framing = PayloadFraming(header)
+    except ValueError:
+        raise ConsoleError(f"SYNC with master failed: {header}") from None
+    yield framing.feed(data)
+    while not framing.is_complete:
+        yield framing.feed(connection.receive_bytes())
