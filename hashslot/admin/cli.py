@@ -18,7 +18,6 @@ from hashslot.admin.options import (
     PLAN_OPTIONS,
     admin_command,
     combine_options,
-    confirm_plan,
 )
 from hashslot.admin.undo.commands import undo_commands
 from hashslot.formats.command_groups import GroupByTask
@@ -410,7 +409,7 @@ def _rebalance_by_load(
 )
 @PLAN_OPTIONS
 @CLUSTER_ARGUMENT
-def fix(connect_options: ConnectOptions, entry: HostPort, yes: bool, dry_run: bool, **more_options: Any) -> None:
+def fix(connect_options: ConnectOptions, entry: HostPort, strays: bool, unreachable: bool, **options: Any) -> None:
     """Repair the slot problems that `check` reports.
 
     Assigns unowned slots to the nodes that hold their keys, completes interrupted migrations, moves stray keys to their
@@ -422,8 +421,11 @@ def fix(connect_options: ConnectOptions, entry: HostPort, yes: bool, dry_run: bo
       hashslot cluster fix 127.0.0.1:7000 --search-multiple-owners --on-conflict target
     """
     from hashslot.admin.moves.fix import fix_cluster
+    from hashslot.admin.moves.key_mover import MigrateOptions, OnConflict
 
-    fix_cluster(entry, connect_options, confirm=lambda _: confirm_plan(yes, dry_run, "Apply these repairs?"), **more_options)
+    transfer = MigrateOptions(options["pipeline"], options["migrate_timeout"], OnConflict(options["on_conflict"]))
+    reporter, may_evict = _build_reporter(options), options["allow_eviction"]
+    fix_cluster(entry, connect_options, transfer, reporter, strays=strays, unreachable=unreachable, allow_eviction=may_evict)
 
 
 # Membership -----------------------------------------------------------------------------------------------------------
@@ -435,7 +437,7 @@ def fix(connect_options: ConnectOptions, entry: HostPort, yes: bool, dry_run: bo
 @PLAN_OPTIONS
 @click.argument("nodes", nargs=-1, required=True, metavar="ADDRESS...", type=ADDRESS)
 def create(
-    connect_options: ConnectOptions, nodes: tuple[HostPort, ...], replicas: int, allow_few: bool, yes: bool, dry_run: bool
+    connect_options: ConnectOptions, nodes: tuple[HostPort, ...], replicas: int, allow_few: bool, **options: Any
 ) -> None:
     """Create a cluster from running, empty nodes.
 
@@ -448,18 +450,11 @@ def create(
       hashslot cluster create --replicas 1 127.0.0.1:7000 127.0.0.1:7001 ... 127.0.0.1:7005 --yes
     """
     from hashslot.admin import display
-    from hashslot.admin.members.create import ClusterCreator
+    from hashslot.admin.members.create import create_cluster
 
-    creator = ClusterCreator(nodes, replicas, connect_options, allow_few=allow_few)
-    try:
-        display.print_layout(creator.shards, creator.zones)
-        display.print_problems(creator.find_zone_problems())
-        if confirm_plan(yes, dry_run, f"Create a cluster of these {len(nodes)} nodes?"):
-            observed = creator.run()
-            display.print_nodes(observed)
-            display.print_line(display.format_summary(observed))
-    finally:
-        creator.close()
+    if observed := create_cluster(nodes, replicas, connect_options, _build_reporter(options), allow_few=allow_few):
+        display.print_nodes(observed)
+        display.print_line(display.format_summary(observed))
 
 
 @admin_command(cluster, "add-node")

@@ -5,7 +5,6 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
 
 import click
-from rich.console import Console
 
 from hashslot.cluster.slots import format_range
 from hashslot.formats.host_port import HostPort
@@ -19,20 +18,12 @@ from hashslot.placement.load_plan import LoadPlan
 from hashslot.placement.moves import Move
 from hashslot.placement.repairs import RepairPlan
 
-_PIPE_WIDTH = 110
-"""The line width when the output is not a terminal."""
 _RANGES_SHOWN = 6
 
 
-def make_console() -> Console:
-    """Return a rich console that writes to stdout. If that is not a terminal, the console has a fixed width."""
-    out = Console(highlight=False)
-    return out if out.is_terminal else Console(highlight=False, width=_PIPE_WIDTH)
-
-
 def print_line(text: str) -> None:
-    """Print `text` as one line, without wrapping or markup."""
-    make_console().print(escape_text(text, keep="\n"), markup=False, soft_wrap=True)
+    """Print `text` with control characters escaped."""
+    click.echo(escape_text(text, keep="\n"))
 
 
 def print_table(headings: Sequence[str], rows: Iterable[Sequence[str]], *, right: Collection[str] = ()) -> None:
@@ -105,13 +96,11 @@ def format_summary(observed: ObservedCluster) -> str:
 
 def print_problems(problems: Sequence[Problem]) -> None:
     """Print each problem with its severity, followed by its advice."""
-    out = make_console()
     for problem in problems:
         label, colour = ("ERROR", "red") if problem.severity is Severity.ERROR else ("warning", "yellow")
-        out.print(f"[{colour}]{label}[/]", end=" ")
-        out.print(escape_text(problem.text), markup=False, soft_wrap=True)
+        click.echo(f"{click.style(label, fg=colour)} {escape_text(problem.text)}")
         if problem.advice:
-            out.print(f"        {escape_text(problem.advice)}", markup=False, soft_wrap=True, style="dim")
+            click.secho(f"        {escape_text(problem.advice)}", dim=True)
 
 
 def print_json(value: Any) -> None:

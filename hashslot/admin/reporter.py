@@ -5,17 +5,22 @@ commands pass a `TerminalReporter`, and the lab, the experiments and the fixture
 """
 
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
+from hashslot.admin import display
 from hashslot.admin.interrupt import InterruptHandler
 from hashslot.admin.options import confirm_plan
+from hashslot.formats.host_port import HostPort
 from hashslot.formats.printing import echo
 from hashslot.formats.progress import ProgressBar
 from hashslot.formats.quantities import format_count
-from hashslot.health.checks import KeyCounts
+from hashslot.health.checks import KeyCounts, Problem
 from hashslot.health.observed import ObservedCluster
+from hashslot.placement.layout import PlannedShard
+from hashslot.placement.load_plan import LoadPlan
 from hashslot.placement.moves import Move
+from hashslot.placement.repairs import RepairPlan
 
 
 class Reporter:
@@ -43,6 +48,18 @@ class Reporter:
     ) -> None:
         """Receive the planned `moves` in the `observed` cluster, the protocol of each, and the `keys` in their slots."""
 
+    def report_layout(self, shards: Sequence[PlannedShard], zones: Mapping[HostPort, str]) -> None:
+        """Receive the `shards` of a planned cluster, and the availability zone of each node."""
+
+    def report_loads(self, observed: ObservedCluster, plan: LoadPlan, by: str, total: float) -> None:
+        """Receive a `plan` for the `observed` cluster, whose loads are shares of `total` in the metric `by`."""
+
+    def report_repairs(self, observed: ObservedCluster, plan: RepairPlan) -> None:
+        """Receive the `plan` to repair the `observed` cluster."""
+
+    def report_problems(self, problems: Sequence[Problem]) -> None:
+        """Receive the `problems` that a plan would have, or that an operation has left."""
+
     def confirm(self, question: str = "Continue?") -> bool:
         """Return whether to run the plan that has been reported."""
         return True
@@ -69,6 +86,11 @@ class Reporter:
 class TerminalReporter(Reporter):
     """Prints the plan, asks the user, shows a progress bar, and lets Ctrl-C stop a move."""
 
+    report_layout = staticmethod(display.print_layout)
+    report_loads = staticmethod(display.print_loads)
+    report_repairs = staticmethod(display.print_repairs)
+    report_problems = staticmethod(display.print_problems)
+
     def __init__(self, yes: bool = False, dry_run: bool = False) -> None:
         """Create a reporter for a command with these values of --yes and --dry-run."""
         super().__init__()
@@ -84,8 +106,6 @@ class TerminalReporter(Reporter):
         self, observed: ObservedCluster, moves: Sequence[Move], protocols: Sequence[str], keys: KeyCounts
     ) -> None:
         """Print the `moves`, and each primary's number of slots before and after them."""
-        from hashslot.admin import display  # It imports rich.
-
         display.print_moves(observed, moves, protocols, keys)
         display.print_slot_counts(observed, moves)
 

@@ -10,7 +10,6 @@ from itertools import chain
 
 from msgspec.structs import replace
 
-from hashslot.admin import display
 from hashslot.admin.interrupt import Interrupted, InterruptHandler
 from hashslot.admin.remote.connection import AdminConnection, AdminError, CommandArg, ErrorReply
 from hashslot.changes.access_plan import AccessPlan
@@ -37,7 +36,7 @@ def switch_access(cluster: LiveCluster, plan: AccessPlan) -> None:
     """
     setup = cluster.setup
     secret_file = setup.directory / SECRET_FILE
-    with InterruptHandler(display.print_line) as interrupt:
+    with InterruptHandler(cluster.reporter.report) as interrupt:
         if plan.secret and not secret_file.exists():
             write_atomically(secret_file, plan.secret.encode(), 0o600)
         for node in plan.nodes:
@@ -57,7 +56,7 @@ def switch_access(cluster: LiveCluster, plan: AccessPlan) -> None:
             setup.renew_secret()
         cluster.publish_nodes()
     if plan.lines:
-        display.print_line("All running nodes have these logins and certificates, and they are stored.")
+        cluster.reporter.report("All running nodes have these logins and certificates, and they are stored.")
     if interrupt.stop_requested:
         raise Interrupted("stopped before the first restart")
 

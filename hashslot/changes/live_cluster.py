@@ -13,7 +13,6 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from hashslot.admin import display
 from hashslot.admin.remote.connection import AdminError
 from hashslot.admin.remote.remote_cluster import RemoteCluster
 from hashslot.admin.reporter import Reporter
@@ -48,7 +47,7 @@ _PORT_ATTEMPTS = 100
 
 
 @contextmanager
-def open_live_cluster(directory: Path) -> Iterator[LiveCluster]:
+def open_live_cluster(directory: Path, reporter: Reporter) -> Iterator[LiveCluster]:
     """Yield the running cluster in `directory`, and keep other commands from starting its nodes meanwhile.
 
     Raises: LaunchError if the cluster cannot be changed, or another command is changing it.
@@ -69,7 +68,7 @@ def open_live_cluster(directory: Path) -> Iterator[LiveCluster]:
     with lock_starts(directory):
         setup = ClusterSetup(LaunchOptions(directory=directory))
         setup.load_running()
-        yield LiveCluster(setup, HostPort(record["host"], record["port"]))
+        yield LiveCluster(setup, HostPort(record["host"], record["port"]), reporter)
 
 
 class LiveCluster:
@@ -77,17 +76,26 @@ class LiveCluster:
 
     Attributes:
         printed_address: The address that `hashslot up` has given the user for clients.
+        reporter: Receives the plan, the questions and the progress of the command.
         launcher_pid: The launcher's process ID, after the first request.
         is_changing: Whether the command has begun to run its plan.
     """
 
-    def __init__(self, setup: ClusterSetup, printed_address: HostPort, *, sends_programs: bool = True) -> None:
+    def __init__(
+        self,
+        setup: ClusterSetup,
+        printed_address: HostPort,
+        reporter: Reporter | None = None,
+        *,
+        sends_programs: bool = True,
+    ) -> None:
         """Create the object for the cluster that `setup` has loaded. The caller holds the lock of `lock_starts`.
 
         Unless it `sends_programs`, nodes start as the launcher has started them before.
         """
         self.setup = setup
         self.printed_address = printed_address
+        self.reporter = reporter or Reporter()
         self._launcher = LauncherClient.connect(setup.directory)
         self._sends_programs = sends_programs
         self.launcher_pid = 0
@@ -112,12 +120,12 @@ class LiveCluster:
         setup.set_node_options(options)
         return setup.settings
 
-    def confirm(self, reporter: Reporter) -> bool:
+    def confirm(self) -> bool:
         """Return whether to run the plan that `reporter` has been given, and note that in `is_changing`."""
-        self.is_changing = reporter.confirm()
+        self.is_changing = self.reporter.confirm()
         return self.is_changing
 
-    def start_missing_nodes(self, reporter: Reporter) -> bool:
+    def start_missing_nodes(self) -> bool:
         """Start the members that do not run, after asking the user. Return False if a dry run has prevented that.
 
         Raises: LaunchError if one does not start, or a running one rejects the stored login.
@@ -126,13 +134,13 @@ class LiveCluster:
         missing = [child for child in self.setup.children if not child.pid or child.is_lost]
         if not missing:
             if any(map(self._is_starting, self.setup.children)):  # An interrupted restart has just stopped it.
-                self.wait_until_ready(reporter.report)
+                self.wait_until_ready(self.reporter.report)
             return True
         names = ", ".join(child.name for child in missing)
-        reporter.report(f"These nodes are not running, and are started before the rest is planned: {names}.")
-        if not reporter.confirm():
+        self.reporter.report(f"These nodes are not running, and are started before the rest is planned: {names}.")
+        if not self.reporter.confirm():
             return False
-        self.complete(reporter.report)
+        self.complete(self.reporter.report)
         return True
 
     def _is_starting(self, child: ChildNode) -> bool:
@@ -271,7 +279,7 @@ class LiveCluster:
         discarded = child.directory / DISCARDED_DIRECTORY
         if discarded.is_dir() and any(discarded.iterdir()):
             kept = discarded.rename(self.setup.directory / f"{DISCARDED_DIRECTORY}-{child.address.port}-{child.id[:8]}")
-            display.print_line(f"The files that {child.name} has set aside are kept in {kept}.")
+            self.reporter.report(f"The files that {child.name} has set aside are kept in {kept}.")
 
     def _keep_past(self, child: ChildNode) -> None:
         """Move the AOF of `child`, which has the past of its former slots, to a node that deletes it in due time."""
@@ -334,9 +342,9 @@ def wait_until_healthy(remote: RemoteCluster) -> None:
     raise AdminError(f"the cluster is not healthy: {problem}. See `hashslot cluster check {remote.seed}`")
 
 
-def warn_of_refused_writes(observed: ObservedCluster) -> bool:
-    """Print a warning for each primary of the `observed` cluster that refuses writes. Return whether there is one."""
+def warn_of_refused_writes(observed: ObservedCluster, reporter: Reporter) -> bool:
+    """Report a warning for each primary of the `observed` cluster that refuses writes. Return whether there is one."""
     problems = [problem for problem in find_problems(observed) if problem.kind == "writes-refused"]
     for problem in problems:
-        display.print_line(f"Warning: {problem.text}: {problem.advice}.")
+        reporter.report(f"Warning: {problem.text}: {problem.advice}.")
     return bool(problems)

@@ -9,7 +9,6 @@ import socket
 from collections.abc import Collection
 from contextlib import closing, suppress
 
-from hashslot.admin import display
 from hashslot.admin.remote.connection import AdminConnection, AdminError, NodeUnreachable
 from hashslot.changes.aof_switch import is_aof_on, turn_aof_on
 from hashslot.changes.live_cluster import LiveCluster, get_host_port
@@ -37,6 +36,7 @@ class NodeRestart:
     def __init__(self, cluster: LiveCluster, node: ObservedNode, child: ChildNode, previous_options: NodeOptions) -> None:
         """Prepare the restart of `child`, which runs with `previous_options` and has been observed as `node`."""
         self._cluster, self._node, self._child = cluster, node, child
+        self._report = cluster.reporter.report
         self._previous_options = previous_options
         self._previous_endpoint: HostPort | None = None
         self._kept_path = child.directory / kept_settings.FILE_NAME
@@ -96,7 +96,7 @@ class NodeRestart:
         Raises: LaunchError, which begins with `failure`, if it cannot be stopped safely or does not return.
         """
         cluster, child = self._cluster, self._child
-        display.print_line(f"{child.name} is not usable, and gets its previous settings back.")
+        self._report(f"{child.name} is not usable, and gets its previous settings back.")
         settings = build_node_config(cluster.setup, child)
         cluster.setup.set_node_options(self._previous_options)
         try:
@@ -142,7 +142,7 @@ class NodeRestart:
         deadline = Deadline(STOP_TIMEOUT_S + self._cluster.setup.settings.shutdown_timeout)
         size = 0
         while not wait_until(lambda: not is_process_running(pid), _REPORT_AFTER_S, _POLL_S):
-            display.print_line(f"Waiting: {child.name} is saving its data.")
+            self._report(f"Waiting: {child.name} is saving its data.")
             with suppress(NodeUnreachable):
                 fields = parse_info_fields(connection.execute("INFO", "server"))
                 if fields["process_id"] == str(pid) and "shutdown_in_milliseconds" not in fields:
@@ -162,7 +162,7 @@ class NodeRestart:
         """
         cluster, node = self._cluster, self._node.id
         cluster.start_node(self._child)
-        cluster.wait_until_ready(display.print_line)
+        cluster.wait_until_ready(self._report)
         with cluster.connect() as remote:
             try:
                 remote.wait_until(lambda observed: not explain_missing_contact(observed, node), "the cluster bus")
@@ -195,7 +195,7 @@ class NodeRestart:
         with closing(AdminConnection(endpoint, options)) as redirected:
             try:
                 if not _is_local_address(redirected.resolve_ip()):
-                    display.print_line(f"Warning: clients are sent to {endpoint}, which cannot be checked from here.")
+                    self._report(f"Warning: clients are sent to {endpoint}, which cannot be checked from here.")
                 elif reply_to_text(redirected.execute("CLUSTER", "MYID")) != self._node.id:
                     raise NodeUnreachable(endpoint, "another node answers there")
             except NodeUnreachable as error:
@@ -213,7 +213,7 @@ class NodeRestart:
             outdated = aof_directory.with_name(f"{aof_directory.name}.outdated")
             shutil.rmtree(outdated, ignore_errors=True)
             aof_directory.rename(outdated)
-            display.print_line(f"{child.name} no longer writes its append-only file. You can delete {outdated}.")
+            self._report(f"{child.name} no longer writes its append-only file. You can delete {outdated}.")
 
 
 def _is_local_address(ip: str) -> bool:

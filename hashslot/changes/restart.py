@@ -1,4 +1,4 @@
-"""`hashslot restart`: print the plan, confirm it and run it. Performs I/O.
+"""`hashslot restart`: report the plan, confirm it and run it. Performs I/O.
 
 At most one node is down at a time, and the next stops only once the cluster is healthy again. The launcher is told to start
 a node again before that node is stopped, so the node returns even if this command is killed.
@@ -8,14 +8,12 @@ import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import chain
 
-from hashslot.admin import display
 from hashslot.admin.interrupt import Interrupted, InterruptHandler
 from hashslot.admin.members.failover import promote_replica
 from hashslot.admin.members.resizing import wait_for_migrations
 from hashslot.admin.remote.connection import AdminError
 from hashslot.admin.remote.memory_usage import query_memory
 from hashslot.admin.remote.remote_cluster import RemoteCluster
-from hashslot.admin.reporter import Reporter
 from hashslot.changes import setting_changes
 from hashslot.changes.access_plan import AccessPlan, plan_access
 from hashslot.changes.access_switch import close_revoked_connections, switch_access
@@ -54,7 +52,7 @@ _MINIMUMS = ("min-sync-replicas", "min-replicas-to-write")
 """These fall before the first restart, so that no old value refuses writes. They rise only with each node's own restart."""
 
 
-def run_restart(cluster: LiveCluster, values: Mapping[str, str], reporter: Reporter, *, no_password: bool) -> None:
+def run_restart(cluster: LiveCluster, values: Mapping[str, str], *, no_password: bool) -> None:
     """Restart the nodes of `cluster` one at a time, with this version, and with the settings in `values` as well.
 
     No node restarts if those are only logins. `no_password` removes the password.
@@ -62,24 +60,23 @@ def run_restart(cluster: LiveCluster, values: Mapping[str, str], reporter: Repor
     Raises: LaunchError or AdminError if a setting is refused, the cluster is not healthy, or a node does not return;
         Interrupted on Ctrl-C.
     """
-    setup = cluster.setup
+    setup, reporter = cluster.setup, cluster.reporter
     given = locate_files(NodeOptions.from_settings({"requirepass": "", **values} if no_password else values))
     refuse_streams(given)
     settings = _complete_mode(cluster, given)
     access = plan_access(cluster, settings, no_password=no_password, dry_run=reporter.dry_run)
     if access.is_urgent:
-        for line in (*access.lines, "The logins and certificates are switched and stored before the rest is planned."):
-            display.print_line(line)
-        if not cluster.confirm(reporter):
+        reporter.report(*access.lines, "The logins and certificates are switched and stored before the rest is planned.")
+        if not cluster.confirm():
             return
         switch_access(cluster, access)
-    if not cluster.start_missing_nodes(reporter):
+    if not cluster.start_missing_nodes():
         return
     if len(access.nodes) < len(setup.children) or access.is_urgent:
         access = plan_access(cluster, settings, no_password=no_password, dry_run=reporter.dry_run)
     has_only_logins = all(name in SETTINGS or name.startswith(USER_PREFIX) for name in settings.names)
     if settings and has_only_logins and all(node.reads_secret for node in access.nodes):
-        _change_logins(cluster, access, reporter)
+        _change_logins(cluster, access)
         return
     with cluster.connect() as remote:
         wait_for_migrations(remote)
@@ -95,9 +92,8 @@ def run_restart(cluster: LiveCluster, values: Mapping[str, str], reporter: Repor
         lines = [*access.lines, *_check_changes(cluster, remote, list(children.values()), changes, requested)]
         needed_replicas = max(get_replica_minimums(setup.settings).values())
         lines += describe_restarts(remote.observed, children, needed_replicas)
-    for line in lines:
-        display.print_line(line)
-    if not cluster.confirm(reporter):
+    reporter.report(*lines)
+    if not cluster.confirm():
         return
     switch_access(cluster, access)
     stored_options = access.switched_options
@@ -114,21 +110,20 @@ def run_restart(cluster: LiveCluster, values: Mapping[str, str], reporter: Repor
     _check_result(cluster, list(children.values()), requested)
 
 
-def _change_logins(cluster: LiveCluster, access: AccessPlan, reporter: Reporter) -> None:
+def _change_logins(cluster: LiveCluster, access: AccessPlan) -> None:
     """Switch the running nodes of `cluster` to the logins of `access`, and close the connections that those revoke."""
     with cluster.connect() as remote:
         wait_for_migrations(remote)
         wait_until_healthy(remote)
-    for line in (*access.lines, "No node restarts. The connections that have used a revoked login are closed."):
-        display.print_line(line)
-    if not cluster.confirm(reporter):
+    cluster.reporter.report(*access.lines, "No node restarts. The connections that have used a revoked login are closed.")
+    if not cluster.confirm():
         return
     switch_access(cluster, access)
     closed = format_count(close_revoked_connections(cluster), "connection")
     with cluster.connect() as remote:
         wait_until_healthy(remote)
-    state = "still refuses writes" if warn_of_refused_writes(remote.observed) else "is healthy"
-    display.print_line(f"Done: the cluster {state}, and has closed {closed}.")
+    state = "still refuses writes" if warn_of_refused_writes(remote.observed, cluster.reporter) else "is healthy"
+    cluster.reporter.report(f"Done: the cluster {state}, and has closed {closed}.")
 
 
 # Settings -------------------------------------------------------------------------------------------------------------
@@ -141,7 +136,7 @@ def _complete_mode(cluster: LiveCluster, settings: NodeOptions) -> NodeOptions:
     """
     setup = cluster.setup
     if setup.should_become_synchronous(change_options(setup.manifest.options, settings)):
-        display.print_line(kept_cluster.describe_new_mode(_ASYNC_OPTION))
+        cluster.reporter.report(kept_cluster.describe_new_mode(_ASYNC_OPTION))
         settings = kept_cluster.DEFAULT_MODE + settings
     config = cluster.parse_options(change_options(setup.manifest.options, settings))
     weaker = [f"{name} {value}" for name, value in kept_cluster.list_missing_storage(config).items() if name in settings]
@@ -245,7 +240,7 @@ def _switch_aof(cluster: LiveCluster, children: Sequence[ChildNode], stored_opti
             elif setup.is_persistent and is_aof_on(connection):
                 save_snapshot(connection, child)
     switched_options = _store_early(cluster, stored_options, {"appendonly": value})
-    display.print_line(f"All nodes are ready to start with appendonly {value}, and that value is stored.")
+    cluster.reporter.report(f"All nodes are ready to start with appendonly {value}, and that value is stored.")
     return switched_options
 
 
@@ -263,7 +258,7 @@ def _switch_replication_settings(
     if mode and "appendfsync" in requested:  # The mode must not begin before its storage.
         mode["appendfsync"] = settings.format_value("appendfsync")
     highest = {name: 0 for name in _MINIMUMS if name in requested}
-    with cluster.connect() as remote, InterruptHandler(display.print_line) as interrupt:
+    with cluster.connect() as remote, InterruptHandler(cluster.reporter.report) as interrupt:
         primaries = {node for node in nodes if remote.observed.members[node].is_primary}
         for node in [*primaries, *(set(nodes) - primaries)]:
             values = dict(mode)
@@ -276,7 +271,9 @@ def _switch_replication_settings(
         running = mode | {name: str(minimum) for name, minimum in highest.items()}
         switched_options = _store_early(cluster, stored_options, running)
     if mode:
-        display.print_line(f"All nodes run with {format_command(*format_arguments(mode))}, and those values are stored.")
+        cluster.reporter.report(
+            f"All nodes run with {format_command(*format_arguments(mode))}, and those values are stored."
+        )
     if interrupt.stop_requested:
         raise Interrupted("stopped before the first restart")
     return switched_options
@@ -294,7 +291,7 @@ def _await_synchronous_mode(cluster: LiveCluster, nodes: Collection[NodeId]) -> 
                 "the end of synchronous mode",
             )
     try:
-        cluster.wait_until_ready(display.print_line)
+        cluster.wait_until_ready(cluster.reporter.report)
     except LaunchError as error:
         raise AdminError(f"the cluster has not become ready in its new mode: {str(error).rstrip('.')}") from None
 
@@ -304,7 +301,7 @@ def _restart_nodes(
 ) -> None:
     """Restart `children` with the `requested` settings. The options are stored once one node has returned with them."""
     remaining = set(children)
-    with InterruptHandler(display.print_line) as interrupt:
+    with InterruptHandler(cluster.reporter.report) as interrupt:
         while remaining:
             if interrupt.stop_requested:
                 raise Interrupted("stopped between two nodes, with all of them running")
@@ -313,7 +310,7 @@ def _restart_nodes(
                 node = order_restarts(remote.observed, remaining)[0]  # Roles may have changed since the plan.
                 if (successor := choose_successor(remote.observed, node)) is not None:
                     promote_replica(remote, successor)
-                    display.print_line(f"{successor.name} has taken over from {node.name}.")
+                    cluster.reporter.report(f"{successor.name} has taken over from {node.name}.")
                     time.sleep(_REDIRECT_S)
                     continue  # It is now the next replica, and stops only if its successor is still healthy.
                 if fetch_user_rules(remote.connection_to(node.id)) != read_users(cluster.setup.settings):
@@ -324,7 +321,7 @@ def _restart_nodes(
             if len(remaining) == len(children):
                 cluster.store_options()
             remaining.remove(node.id)
-            display.print_line(f"{node.name} has restarted ({len(children) - len(remaining)} of {len(children)}).")
+            cluster.reporter.report(f"{node.name} has restarted ({len(children) - len(remaining)} of {len(children)}).")
 
 
 def _check_result(cluster: LiveCluster, children: Sequence[ChildNode], requested: set[str]) -> None:
@@ -338,6 +335,6 @@ def _check_result(cluster: LiveCluster, children: Sequence[ChildNode], requested
             if (server := remote.observed.members[NodeId(child.id)].server) != f"hashslot {HASHSLOT_VERSION}":
                 raise AdminError(f"{child.name} runs {server}, because the installation has changed meanwhile")
             require_settings(cluster.setup, remote, child, requested)
-    state = "still refuses writes" if warn_of_refused_writes(remote.observed) else "is healthy"
+    state = "still refuses writes" if warn_of_refused_writes(remote.observed, cluster.reporter) else "is healthy"
     nodes = format_count(len(children), "node")
-    display.print_line(f"Done: the cluster {state}, with {nodes} on hashslot {HASHSLOT_VERSION}.")
+    cluster.reporter.report(f"Done: the cluster {state}, with {nodes} on hashslot {HASHSLOT_VERSION}.")

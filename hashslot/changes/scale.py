@@ -35,21 +35,19 @@ _RELEASE_TIMEOUT_S = 3.0
 """How long a full primary may take to free the keys that have moved, which it deletes in the background."""
 
 
-def run_scale(
-    cluster: LiveCluster, shards: int | None, replicas: int | None, move_options: MoveOptions, reporter: Reporter
-) -> None:
+def run_scale(cluster: LiveCluster, shards: int | None, replicas: int | None, move_options: MoveOptions) -> None:
     """Give `cluster` the number of `shards` and of `replicas` per shard. None keeps that number.
 
     Slots move only if `shards` is given.
 
     Raises: LaunchError or AdminError if the size is impossible, the cluster is not healthy, or a step fails.
     """
-    setup = cluster.setup
-    if not cluster.start_missing_nodes(reporter) or not _close_open_slots(cluster, reporter):
+    setup, reporter = cluster.setup, cluster.reporter
+    if not cluster.start_missing_nodes() or not _close_open_slots(cluster):
         return
     with cluster.connect() as remote:
         resizing.wait_for_migrations(remote)
-        if not _stop_leftovers(cluster, remote, reporter):
+        if not _stop_leftovers(cluster, remote):
             return
         wait_until_healthy(remote)
         _require_local_members(cluster, remote)
@@ -65,7 +63,7 @@ def run_scale(
         moves_slots = shards is not None and _report_slot_plan(remote, plan, move_options, reporter)
         if lines or moves_slots:
             _warn_of_size(shard_count, replica_count, reporter)
-            if not cluster.confirm(reporter):
+            if not cluster.confirm():
                 return
         elif reporter.dry_run:
             reporter.report("Nothing needs to change.")
@@ -73,13 +71,13 @@ def run_scale(
         # From here on, a repeated command without --replicas aims at the same number.
         setup.manifest = replace(setup.manifest, replicas=replica_count)
         try:
-            _add_nodes(cluster, remote, plan, iter(addresses), reporter)
+            _add_nodes(cluster, remote, plan, iter(addresses))
             if plan.promoted is not None:
                 promote_replica(remote, remote.refresh().members[plan.promoted.id])
             if moves_slots:
                 wait_until_healthy(remote)
                 _spread_slots(remote, plan.removed_shards, move_options, reporter, is_reported=not plan.new_shards)
-            _remove_nodes(cluster, remote, plan.removed_nodes, reporter)
+            _remove_nodes(cluster, remote, plan.removed_nodes)
         finally:
             setup.manifest = replace(setup.manifest, nodes=len(setup.children))
             setup.save_manifest()
@@ -115,27 +113,18 @@ def join_started_nodes(setup: ClusterSetup, reporter: Reporter) -> None:
     setup.save_manifest()
 
 
-def _close_open_slots(cluster: LiveCluster, reporter: Reporter) -> bool:
+def _close_open_slots(cluster: LiveCluster) -> bool:
     """Finish the key-by-key migrations that an interrupted run has left open. Return False if a dry run prevents that."""
     with cluster.connect() as remote:
         views = [member.view for member in remote.observed.reachable_nodes if member.view]
     if not any(view.migrating or view.importing for view in views):
         return True
-    transfer = MoveOptions().transfer
-    fix_cluster(
-        remote.seed,
-        remote.connect_options,
-        confirm=lambda _: reporter.confirm("Close these open slots first?"),
-        strays=False,
-        unreachable=False,
-        on_conflict=transfer.on_conflict.value,
-        pipeline=transfer.pipeline,
-        migrate_timeout=transfer.timeout_s,
-    )
-    return not reporter.dry_run
+    question = "Close these open slots first?"
+    fix_cluster(remote.seed, remote.connect_options, MoveOptions().transfer, cluster.reporter, question=question)
+    return not cluster.reporter.dry_run
 
 
-def _stop_leftovers(cluster: LiveCluster, remote: RemoteCluster, reporter: Reporter) -> bool:
+def _stop_leftovers(cluster: LiveCluster, remote: RemoteCluster) -> bool:
     """Stop the launcher's nodes that are not members, after asking the user. Return False if a dry run prevents that.
 
     This precedes the health check, which fails while a forgotten node still replicates a member.
@@ -145,8 +134,8 @@ def _stop_leftovers(cluster: LiveCluster, remote: RemoteCluster, reporter: Repor
     remote.wait_until_agreed()  # One of them may be about to join.
     leftovers = list(_find_leftovers(cluster, remote))
     for child, _ in leftovers:
-        reporter.report(f"{child.name} is not a member, and stops before the rest is planned.")
-    if leftovers and not reporter.confirm():
+        cluster.reporter.report(f"{child.name} is not a member, and stops before the rest is planned.")
+    if leftovers and not cluster.reporter.confirm():
         return False
     for child, is_empty in leftovers:
         cluster.remove_node(child, keeps_files=not is_empty)
@@ -265,9 +254,7 @@ def _warn_of_size(shard_count: int, replica_count: int, reporter: Reporter) -> N
 # Running --------------------------------------------------------------------------------------------------------------
 
 
-def _add_nodes(
-    cluster: LiveCluster, remote: RemoteCluster, plan: ScalePlan, addresses: Iterator[Address], reporter: Reporter
-) -> None:
+def _add_nodes(cluster: LiveCluster, remote: RemoteCluster, plan: ScalePlan, addresses: Iterator[Address]) -> None:
     """Start the new nodes of `plan` at `addresses`, and wait until they have joined and are in sync."""
     model = cluster.setup.children[0]
 
@@ -278,9 +265,9 @@ def _add_nodes(
         return address
 
     for zones in plan.new_shards:
-        _add_shard(remote, [start_node(zone) for zone in zones], reporter)
+        _add_shard(remote, [start_node(zone) for zone in zones], cluster.reporter)
     for primary, zone in plan.new_replicas:
-        _add_replica(remote, start_node(zone), primary, reporter)
+        _add_replica(remote, start_node(zone), primary, cluster.reporter)
 
 
 def _add_shard(remote: RemoteCluster, nodes: Sequence[HostPort], reporter: Reporter) -> None:
@@ -308,7 +295,7 @@ def _spread_slots(
         resharding.run_moves(remote, moves, options, keys, reporter)
 
 
-def _remove_nodes(cluster: LiveCluster, remote: RemoteCluster, nodes: Sequence[ObservedNode], reporter: Reporter) -> None:
+def _remove_nodes(cluster: LiveCluster, remote: RemoteCluster, nodes: Sequence[ObservedNode]) -> None:
     """Remove `nodes`, which own no slots, from the cluster. Then stop them, and delete their files."""
     if not nodes:
         return
@@ -317,7 +304,7 @@ def _remove_nodes(cluster: LiveCluster, remote: RemoteCluster, nodes: Sequence[O
     addresses = {node.host for node in nodes}
     for child in [child for child in cluster.setup.children if get_host_port(child) in addresses]:
         cluster.remove_node(child)
-        reporter.report(f"{child.name} has left the cluster and stopped.")
+        cluster.reporter.report(f"{child.name} has left the cluster and stopped.")
 
 
 def _has_room(observed: ObservedCluster) -> bool:
@@ -334,5 +321,5 @@ def _check_result(remote: RemoteCluster, shard_count: int, replica_count: int, r
     sizes = [len(observed.replicas_of(primary.id)) for primary in observed.primaries if primary.entry.slots]
     if sizes != [replica_count] * shard_count or len(observed.primaries) != shard_count:
         raise AdminError("a failover or another command has changed the cluster meanwhile")
-    warn_of_refused_writes(observed)
+    warn_of_refused_writes(observed, reporter)
     reporter.report(f"Done: {display.format_summary(observed)}")

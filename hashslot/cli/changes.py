@@ -43,13 +43,12 @@ def scale(shards: int | None, replicas: int | None, method: str, yes: bool, dry_
       hashslot scale --shards 3 --replicas 2 --dry-run
     """
     from hashslot.admin.moves.slot_mover import MoveOptions
-    from hashslot.admin.reporter import TerminalReporter
     from hashslot.changes.scale import run_scale
 
     if shards is None and replicas is None:
         raise click.UsageError("Give --shards, --replicas or both.")
-    with _change_cluster("scale", selection) as cluster:
-        run_scale(cluster, shards, replicas, MoveOptions(method), TerminalReporter(yes, dry_run))
+    with _change_cluster("scale", selection, yes, dry_run) as cluster:
+        run_scale(cluster, shards, replicas, MoveOptions(method))
 
 
 @click.command(cls=CommandWithSettings)
@@ -74,7 +73,6 @@ def restart(settings: tuple[tuple[str, str], ...], no_password: bool, yes: bool,
       hashslot restart
       hashslot restart --setting maxmemory=1gb --setting maxmemory-policy=allkeys-lru
     """
-    from hashslot.admin.reporter import TerminalReporter
     from hashslot.changes.restart import run_restart
     from hashslot.local.launching.node_options import collect_settings
     from hashslot.local.launching.suggestions import find_nearest_option
@@ -84,25 +82,26 @@ def restart(settings: tuple[tuple[str, str], ...], no_password: bool, yes: bool,
         if not is_node_option(name):
             nearest = find_nearest_option(name, ())
             raise click.UsageError(f"There is no setting {name}" + (f". Did you mean {nearest}?" if nearest else "."))
-    with _change_cluster("restart", selection) as cluster:
-        run_restart(cluster, collect_settings(settings), TerminalReporter(yes, dry_run), no_password=no_password)
+    with _change_cluster("restart", selection, yes, dry_run) as cluster:
+        run_restart(cluster, collect_settings(settings), no_password=no_password)
 
 
 @contextmanager
-def _change_cluster(command: str, selection: dict[str, Any]) -> Iterator[LiveCluster]:
+def _change_cluster(command: str, selection: dict[str, Any], yes: bool, dry_run: bool) -> Iterator[LiveCluster]:
     """Yield the cluster that the user has chosen. Print a failure as one line, and exit.
 
     The exit status is 2 if there is no such cluster, 1 for any other failure, and 130 for an interruption.
     """
     from hashslot.admin.interrupt import Interrupted
     from hashslot.admin.remote.connection import AdminError
+    from hashslot.admin.reporter import TerminalReporter
     from hashslot.changes.live_cluster import open_live_cluster
     from hashslot.local.errors import LaunchError
     from hashslot.placement.moves import MoveError
 
     cluster = None
     try:
-        with open_live_cluster(_choose_directory(selection)) as cluster:
+        with open_live_cluster(_choose_directory(selection), TerminalReporter(yes, dry_run)) as cluster:
             yield cluster
     except LocalServerError as error:
         _fail(command, str(error), 2)

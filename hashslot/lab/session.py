@@ -15,8 +15,9 @@ from typing import IO, Any
 
 from msgspec import Struct, field, structs
 
-from hashslot.admin.members.create import ClusterCreator
+from hashslot.admin.members.create import create_cluster
 from hashslot.admin.remote.connection import AdminError
+from hashslot.admin.reporter import Reporter
 from hashslot.client.asynchronous import AsyncConnectionPool
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import Address
@@ -171,8 +172,7 @@ def _form_cluster(nodes: LocalCluster, replicas: int, access: ConnectOptions) ->
     """Join the `nodes` of Redis or Valkey, as `hashslot cluster create` does. Raises: NotStarted if that fails."""
     addresses = [HostPort(*node.address) for node in nodes.nodes]
     try:
-        with closing(ClusterCreator(addresses, replicas, access, allow_few=True)) as creator:
-            creator.run()
+        create_cluster(addresses, replicas, access, Reporter(), allow_few=True)
     except AdminError as error:
         raise NotStarted(f"Cannot form a cluster: {error}") from None
 

@@ -23,6 +23,10 @@ LONGER_FUNCTIONS: dict[str, str] = {}
 EMPTY_BODIES = {
     "hashslot.admin.reporter:report": "The plain reporter shows nothing.",
     "hashslot.admin.reporter:report_moves": "The plain reporter shows nothing.",
+    "hashslot.admin.reporter:report_layout": "The plain reporter shows nothing.",
+    "hashslot.admin.reporter:report_loads": "The plain reporter shows nothing.",
+    "hashslot.admin.reporter:report_repairs": "The plain reporter shows nothing.",
+    "hashslot.admin.reporter:report_problems": "The plain reporter shows nothing.",
     "hashslot.admin.byte_progress:ignore_progress": "A short pass over a file shows no progress.",
     "hashslot.node.net.faults.dropped_connections:resume_reading": "A dropped connection has no input.",
     "hashslot.node.net.faults.dropped_connections:write": "A dropped connection loses its output.",

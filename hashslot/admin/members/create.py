@@ -5,11 +5,13 @@ It is safe to interrupt and to run again with the same nodes: completed steps ar
 
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 from hashslot.admin.members.membership import require_compatible_servers, send_meet
 from hashslot.admin.remote.connection import AdminConnection, AdminError, ErrorReply, NodeUnreachable
 from hashslot.admin.remote.remote_cluster import RemoteCluster, query_node
 from hashslot.admin.remote.results import require_working
+from hashslot.admin.reporter import Reporter
 from hashslot.client.options import ConnectOptions
 from hashslot.cluster.slots import expand_ranges
 from hashslot.cluster.topology import TopologyError
@@ -19,6 +21,16 @@ from hashslot.health.checks import Problem, find_zone_problems
 from hashslot.health.observed import ObservedCluster, ObservedNode
 from hashslot.health.readiness import all_nodes_agree
 from hashslot.placement.layout import PlannedShard, plan_layout
+
+
+def create_cluster(
+    nodes: Sequence[HostPort], replicas: int, connect_options: ConnectOptions, reporter: Reporter, *, allow_few: bool
+) -> ObservedCluster | None:
+    """Report the plan of a `ClusterCreator`, and return the new cluster if `reporter` confirms it. Raises: AdminError."""
+    with closing(ClusterCreator(nodes, replicas, connect_options, allow_few=allow_few)) as creator:
+        reporter.report_layout(creator.shards, creator.zones)
+        reporter.report_problems(creator.find_zone_problems())
+        return creator.run() if reporter.confirm(f"Create a cluster of these {len(nodes)} nodes?") else None
 
 
 class ClusterCreator:

@@ -1,19 +1,15 @@
 """`hashslot cluster fix`: plan repairs, confirm them, run them and check the result. Performs I/O."""
 
-from collections.abc import Callable
-from typing import NoReturn
-
 from msgspec.structs import replace
 
-from hashslot.admin import display
-from hashslot.admin.moves.key_mover import MigrateOptions, OnConflict
+from hashslot.admin.moves.key_mover import MigrateOptions
 from hashslot.admin.moves.repairer import Repairer, introduce_nodes
 from hashslot.admin.remote.connection import AdminError, ErrorReply
 from hashslot.admin.remote.health_check import find_unfinished_restore
 from hashslot.admin.remote.memory_usage import predict_overflows, require_room
 from hashslot.admin.remote.remote_cluster import RemoteCluster
 from hashslot.admin.remote.results import report_evictions
-from hashslot.admin.reporter import TerminalReporter
+from hashslot.admin.reporter import Reporter
 from hashslot.client.options import ConnectOptions
 from hashslot.formats.host_port import HostPort
 from hashslot.gossip.detector import quorum
@@ -35,64 +31,55 @@ _SETTLE_S = 15.0
 def fix_cluster(
     seed: HostPort,
     connect_options: ConnectOptions,
+    migrate_options: MigrateOptions,
+    reporter: Reporter,
     *,
-    confirm: Callable[[RepairPlan], bool],
-    strays: bool,
-    unreachable: bool,
-    on_conflict: str,
-    pipeline: int,
-    migrate_timeout: float,
+    question: str = "Apply these repairs?",
+    strays: bool = False,
+    unreachable: bool = False,
     allow_eviction: bool = False,
-) -> None:
-    """Run `hashslot cluster fix`: print a repair plan for the cluster at `seed`, and apply it if the user confirms.
+) -> RepairPlan | None:
+    """Report a repair plan for the cluster at `seed`, and apply it if `reporter` confirms the `question`.
 
     The repair gives each broken slot one owner, moves the slot's keys there, and introduces nodes that do not know each
-    other.
+    other. Returns the repairs, which are empty if none was needed, or None if they were not confirmed.
 
-    `confirm` returns whether to apply the printed plan. `strays` searches all slots for keys on the wrong
-    node. `unreachable` reassigns the slots of dead primaries, whose keys are lost. `on_conflict` says which value to
-    keep if two nodes have the same key. `pipeline` is the number of keys per MIGRATE, and `migrate_timeout` its timeout
-    in seconds. `allow_eviction` lets a node evict keys to make room for those that it receives.
+    `strays` searches all slots for keys on the wrong node. `unreachable` reassigns the slots of dead primaries, whose keys
+    are lost. `allow_eviction` lets a node evict keys to make room for those that it receives.
 
     Raises: AdminError if errors remain afterward.
     """
-    migrate_options = MigrateOptions(pipeline, migrate_timeout, OnConflict(on_conflict))
     # A node whose keys are about to be abandoned gets the whole timeout to show that it is alive.
     with RemoteCluster(seed, connect_options, wait_for_failed=unreachable) as cluster:
         cluster.let_gossip_settle()  # Problems that gossip is about to resolve need no repair.
         plan = _build_plan(cluster, strays, unreachable)
-        for line in plan.skipped:
-            display.print_line(line)
+        reporter.report(*plan.skipped)
         if not plan:
-            _report_empty_plan(cluster, plan)
-            return
-        display.print_repairs(cluster.observed, plan)
+            failure = "some slots were skipped; see above" if plan.skipped else "`fix` cannot repair the problems above"
+            _require_no_errors(cluster, reporter, failure, strays=False)
+            reporter.report("Nothing to repair.")
+            return plan
+        reporter.report_repairs(cluster.observed, plan)
         if unreachable:
-            _warn_about_surviving_replicas(cluster.observed)
+            _warn_about_surviving_replicas(cluster.observed, reporter)
         if not allow_eviction:
             _require_no_eviction(cluster, plan)
-        if not confirm(plan):
-            return
-        if plan.meetings:
-            introduce_nodes(cluster, plan.meetings)
+        if not reporter.confirm(question):
+            return None
+        if meetings := plan.meetings:
+            introduce_nodes(cluster, meetings)
             cluster.let_gossip_settle(_SETTLE_S)
             plan = _build_plan(cluster, strays, unreachable)  # The nodes that just met may have resolved some problems.
         slots = sum(len(repair.slots) for repair in plan.slots)
         targets = {repair.new_owner for repair in plan.slots if repair.key_sources}
-        reporter = TerminalReporter()
         with report_evictions(cluster, targets, reporter.report), reporter.track_moves(slots, 0):
             Repairer(cluster, migrate_options, reporter, reporter.interrupt).run(plan.slots)
         cluster.refresh()
         cluster.let_gossip_settle(_SETTLE_S)
-        problems = [*cluster.find_problems(strays=strays), *find_unfinished_restore(cluster)]
-        if has_errors(problems):
-            display.print_problems(problems)
-            raise AdminError("the repairs are done, but the problems above remain")
-        display.print_line(
-            "Repaired: every slot has one owner, and all nodes agree."
-            if _all_slots_covered(cluster.observed)
-            else "Repaired."
-        )
+        _require_no_errors(cluster, reporter, "the repairs are done, but the problems above remain", strays=strays)
+        is_covered = all(cluster.observed.owners)
+        reporter.report("Repaired: every slot has one owner, and all nodes agree." if is_covered else "Repaired.")
+        return replace(plan, meetings=meetings)
 
 
 def _build_plan(cluster: RemoteCluster, search_all_slots: bool, include_unreachable: bool) -> RepairPlan:
@@ -150,11 +137,11 @@ def _require_no_surviving_replica(observed: ObservedCluster) -> None:
             raise AdminError(f"{primary.name} {advice}")
 
 
-def _warn_about_surviving_replicas(observed: ObservedCluster) -> None:
-    """Print a warning for each lost primary whose keys a failover would keep."""
+def _warn_about_surviving_replicas(observed: ObservedCluster, reporter: Reporter) -> None:
+    """Report a warning for each lost primary whose keys a failover would keep."""
     for primary in _list_lost_primaries(observed):
         if advice := describe_surviving_replica(observed, primary.id):
-            display.print_line(f"Warning: you need not abandon the keys of {primary.name}. It {advice}.")
+            reporter.report(f"Warning: you need not abandon the keys of {primary.name}. It {advice}.")
 
 
 def _plan_without_key_counts(observed: ObservedCluster, lost: list[ObservedNode], include_unreachable: bool) -> RepairPlan:
@@ -172,28 +159,12 @@ def _plan_without_key_counts(observed: ObservedCluster, lost: list[ObservedNode]
     return replace(plan, slots=[replace(repair, key_sources=(), open_on=()) for repair in plan.slots])
 
 
-def _all_slots_covered(observed: ObservedCluster) -> bool:
-    """Return whether every slot has an owner."""
-    return all(observed.owners)
+def _require_no_errors(cluster: RemoteCluster, reporter: Reporter, failure: str, *, strays: bool) -> None:
+    """Check that the cluster has no errors. `strays` searches all slots for keys on the wrong node.
 
-
-def _report_empty_plan(cluster: RemoteCluster, plan: RepairPlan) -> None:
-    """Report the outcome of `fix` when `plan` has no repairs: print "Nothing to repair." or the remaining problems.
-
-    Raises: AdminError if the cluster has errors that `fix` skipped or cannot repair.
+    Raises: AdminError with the text `failure` otherwise, after reporting all problems.
     """
-    problems = [*cluster.find_problems(), *find_unfinished_restore(cluster)]
+    problems = [*cluster.find_problems(strays=strays), *find_unfinished_restore(cluster)]
     if has_errors(problems):
-        display.print_problems(problems)
-        _raise_unfixable(plan)
-    display.print_line("Nothing to repair.")
-
-
-def _raise_unfixable(plan: RepairPlan) -> NoReturn:
-    """Raise the AdminError that ends `fix` when problems remain.
-
-    The message says that some slots were skipped if `plan` lists any, and otherwise that `fix` cannot repair the
-    problems.
-    """
-    message = "some slots were skipped; see above" if plan.skipped else "`fix` cannot repair the problems above"
-    raise AdminError(message)
+        reporter.report_problems(problems)
+        raise AdminError(failure)

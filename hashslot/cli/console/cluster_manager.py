@@ -10,6 +10,7 @@ from contextlib import closing
 from hashslot.admin.members.create import ClusterCreator
 from hashslot.admin.remote.connection import AdminConnection, AdminError, NodeUnreachable
 from hashslot.admin.remote.remote_cluster import RemoteCluster, query_node
+from hashslot.admin.reporter import TerminalReporter
 from hashslot.cli.console.arguments import SUPPORTED_CLUSTER_COMMANDS, ConsoleError, ConsoleOptions, encode_arguments
 from hashslot.cli.console.connection import ServerUnavailable, build_tls_options
 from hashslot.cli.console.formatting import format_raw
@@ -25,6 +26,7 @@ from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.health.checks import Problem, Severity, find_problems
 from hashslot.health.observed import ObservedCluster, ObservedNode
 from hashslot.node.base.standard_streams import get_standard_input
+from hashslot.placement.repairs import RepairPlan
 
 _EQUIVALENTS = {
     "reshard": "reshard HOST:PORT --to NODE --slots COUNT",
@@ -221,27 +223,39 @@ def _call_node(member: ObservedNode, command: Sequence[bytes], options: ConsoleO
     return not (options.fails_on_error and reply.kind == ERROR)
 
 
+class _RepairReporter(TerminalReporter):
+    """As in redis-cli, only the assignment of slots without an owner needs confirmation. --cluster-yes does not give it."""
+
+    def report_repairs(self, observed: ObservedCluster, plan: RepairPlan) -> None:
+        """Print `plan`, and note whether it needs confirmation."""
+        super().report_repairs(observed, plan)
+        self._assigns_slots = any(repair.ownerless for repair in plan.slots)
+
+    def confirm(self, question: str = "Continue?") -> bool:
+        """Ask `question` if the plan assigns slots."""
+        return not self._assigns_slots or _ask(question)
+
+
 def _fix(entry: HostPort, options: ConsoleOptions, connect_options: ConnectOptions) -> int:
     """Repair the cluster of `entry` if `check` fails, and return the exit status of a further check.
-
-    As in redis-cli, only the assignment of slots without an owner needs confirmation, which --cluster-yes does not give.
 
     Raises: AdminError if `entry` is down.
     """
     from hashslot.admin.moves.fix import fix_cluster
+    from hashslot.admin.moves.key_mover import MigrateOptions, OnConflict
 
     if _inspect(entry, options, connect_options) == 0:
         return 0
+    conflict = OnConflict.SOURCE if options.cluster_replace else OnConflict.STOP
     try:
         fix_cluster(
             entry,
             connect_options,
-            confirm=lambda plan: not any(repair.ownerless for repair in plan.slots) or _ask("Fix these slots?"),
+            MigrateOptions(max(options.cluster_pipeline, 1), options.cluster_timeout_ms / 1000, conflict),
+            _RepairReporter(),
+            question="Fix these slots?",
             strays=options.cluster_search_multiple_owners,
             unreachable=options.cluster_fixes_unreachable,
-            on_conflict="source" if options.cluster_replace else "stop",
-            pipeline=max(options.cluster_pipeline, 1),
-            migrate_timeout=options.cluster_timeout_ms / 1000,
         )
     except AdminError as error:  # It also fails for problems that redis-cli does not check.
         print_line(f"[WARNING] {error}")

@@ -424,6 +424,11 @@ def test_ipv6_address_is_printed_in_full(capsys: pytest.CaptureFixture[str]) -> 
     assert "[fd00::1]:7000" in capsys.readouterr().out
 
 
+def test_key_that_looks_like_an_emoji_code_is_printed_as_it_is(capsys: pytest.CaptureFixture[str]) -> None:
+    display.print_line("user:smile:1")
+    assert capsys.readouterr().out == "user:smile:1\n"
+
+
 def test_starting_a_node_does_not_import_the_admin_tool() -> None:
     code = (
         "import sys, hashslot.cli.main, hashslot.node.runtime.process\n"
