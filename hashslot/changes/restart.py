@@ -41,7 +41,7 @@ from hashslot.local.spec.options import NodeOptions
 from hashslot.local.spec.shared_files import locate_files, refuse_streams
 from hashslot.node.access.login_changes import SETTINGS, USER_PREFIX
 from hashslot.node.base.version import HASHSLOT_VERSION
-from hashslot.node.runtime.configuration import read_config
+from hashslot.node.runtime.configuration import list_given_names
 from hashslot.node.settings.config import BY_NAME, describe_ineffective_settings
 from hashslot.node.text.terminal import format_command
 
@@ -87,7 +87,7 @@ def run_restart(cluster: LiveCluster, values: Mapping[str, str], *, no_password:
             dict.fromkeys(change for child in children.values() for change in fetch_changes(setup, remote, child))
         )
         requested = settings.names & BY_NAME.keys()
-        included = read_config(settings.only(["include"]).share_includes().arguments).given_names
+        included = list_given_names(settings.only(["include"]).share_includes().arguments)
         requested |= setting_changes.list_chosen_indirectly(changes, requested, included, setup.required_storage)
         lines = [*access.lines, *_check_changes(cluster, remote, list(children.values()), changes, requested)]
         needed_replicas = max(get_replica_minimums(setup.settings).values())

@@ -76,6 +76,17 @@ def read_config(arguments: Sequence[str]) -> Config:
     return config
 
 
+def list_given_names(arguments: Sequence[str]) -> set[str]:
+    """Return the settings that `arguments` and their files name. These may be a part that is not valid on its own.
+
+    Raises: ConfigFileError if a file cannot be read, or a line is malformed.
+    """
+    config = Config()
+    loader = ConfigLoader(config, REDIS_VERSION, lambda name: _find_command(name.encode()) is not None)
+    load_command_line(arguments, config, loader, STDIN)
+    return loader.loaded_names
+
+
 def _find_command(full_name: bytes) -> Command | None:
     """Return the command or subcommand `full_name`, or None if there is none."""
     from hashslot.node.assembly.node import COMMANDS
