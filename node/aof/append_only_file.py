@@ -105,6 +105,7 @@ class AppendOnlyFile:
         self._measured_size = 0
         """Total size of the files when `writer.stored` was `_stored_at_measurement`."""
         self._stored_at_measurement = 0
+        self._noop_bytes_at_measurement = 0
         self._recorded_id = ""
         """The replication ID that a reader of the file expects next. The offset is `writer.appended_offset`."""
         self._last_timestamp_s = 0
@@ -599,7 +600,7 @@ class AppendOnlyFile:
     def _measure_size(self) -> None:
         """Measure the AOF's files on disk, and store the total as `base_size`, against which growth triggers a rewrite."""
         self._measured_size, self._stored_at_measurement = self.directory.total_size(self.writer.file), self.writer.stored
-        self.base_size = self.size
+        self.base_size, self._noop_bytes_at_measurement = self.size, self.roles.noops.written
 
     @property
     def size(self) -> int:
@@ -652,7 +653,8 @@ class AppendOnlyFile:
             return True
         config = self._core.config
         percentage, min_size = config.auto_aof_rewrite_percentage, config.auto_aof_rewrite_min_size
-        size, base_size = self.size, self.base_size or 1
+        noop_bytes = self.roles.noops.written - self._noop_bytes_at_measurement  # Only a rewrite lets those be deleted.
+        size, base_size = self.size + noop_bytes, self.base_size or 1
         if not percentage or size <= min_size or (size - base_size) * 100 < base_size * percentage:
             return False
         log.log(NOTICE, "Starting automatic rewriting of AOF on %d%% growth", (size - base_size) * 100 // base_size)

@@ -3,6 +3,7 @@
     appendonlydir/retained/roles.jsonl                  a `RoleRecord` for each change of the node's role, slots or file
                            1798000000.3.generation      the manifest of an AOF that a rewrite replaced at that Unix time
                            appendonly.aof.3.base.rdb    the files that such manifests list
+                           appendonly.aof.3.incr.aof.T.noops  the no-ops of one record's time (`noop_log.py`)
                            removed-ID/                  the AOF directory of a node that has left the cluster
 
 An AOF's timestamps give the node's data at any second, and the records say which node's data counted for each slot, in
@@ -10,6 +11,7 @@ which of its files, and between which replication offsets (`role_log.py`).
 """
 
 import math
+from collections.abc import Container
 from contextlib import suppress
 from pathlib import Path
 
@@ -24,6 +26,7 @@ from hashslot.node.aof.manifest import Manifest, ManifestError, parse_manifest
 RETAINED_DIRECTORY = "retained"
 ROLES_FILE = "roles.jsonl"
 GENERATION_SUFFIX = ".generation"
+NOOPS_SUFFIX = ".noops"
 REMOVED_NODE_PREFIX = "removed-"
 _LONGEST = 1 << 63
 
@@ -38,6 +41,7 @@ class RoleRecord(Struct, frozen=True, omit_defaults=True):
         incoming: The slots that it imports atomically. It has all their keys once their owner has given them up.
         lacks_data: Whether its AOF is off or incomplete.
         file: The incremental file that gets its writes.
+        noops: The file that gets its no-ops. That is named after `file`, and retained with it.
         history, offset: The position of its data at `time_ms`.
         end_ms, end_offset: The last time at which it is known to have had no successor, and its offset then. The time
             is 0 if there is none, and None in the records of version 0.8, which end with `owners`.
@@ -54,6 +58,7 @@ class RoleRecord(Struct, frozen=True, omit_defaults=True):
     node: str = ""
     owners: tuple[str, ...] = ()
     file: str = ""
+    noops: str = ""
     history: int = 0
     offset: int = 0
     follows_step: bool = False
@@ -90,6 +95,12 @@ def read_roles(aof_directory: Path) -> list[RoleRecord]:
 def read_creation_time_s(base: Path) -> int:
     """Return the Unix time at which the snapshot in the AOF file `base` began, or 0 if it has none. Raises: OSError."""
     return int(read_file_fields(base).get(b"ctime", 0))
+
+
+def list_noop_files(aof_directory: Path, names: Container[str]) -> list[Path]:
+    """Return the files of no-ops that belong to the incremental files with these `names`."""
+    paths = (aof_directory / RETAINED_DIRECTORY).glob(f"*{NOOPS_SUFFIX}")
+    return [path for path in paths if path.stem.rpartition(".")[0] in names]
 
 
 def name_generation(manifest: Manifest, end_s: int) -> str:

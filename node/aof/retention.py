@@ -16,7 +16,14 @@ from itertools import accumulate, pairwise
 from pathlib import Path
 
 from hashslot.node.aof.directory import AofDirectory
-from hashslot.node.aof.retained_files import ROLES_FILE, Generation, RoleRecord, list_generations, read_roles
+from hashslot.node.aof.retained_files import (
+    ROLES_FILE,
+    Generation,
+    RoleRecord,
+    list_generations,
+    list_noop_files,
+    read_roles,
+)
 from hashslot.node.aof.role_log import RoleLog
 from hashslot.node.aof.room import RetainedAof, delete_until_free, list_retained_aofs
 from hashslot.node.base.logs import log
@@ -71,6 +78,7 @@ class AofRetention:
     def delete_all(self) -> None:
         """Delete the retained files and the records. A standalone server leaves those of a cluster node alone."""
         if self._core.config.cluster_enabled:
+            self._roles.noops.switch_file(None)
             shutil.rmtree(self._directory.retained_path, ignore_errors=True)
             self._window_start_ms = self._lost_ms = 0
 
@@ -155,6 +163,7 @@ class AofRetention:
         if limit := self._core.config.aof_retention_max_size:
             fitting = wanted[sum(size > limit for size in accumulate(aof.measure() for aof in reversed(wanted))) :]
         entries = {path for path in directory.retained_path.iterdir() if not path.name.startswith(ROLES_FILE)}
+        entries.difference_update(list_noop_files(directory.path, set(os.listdir(directory.path))))
         RetainedAof(0, list(entries.difference(*(aof.paths for aof in fitting)))).delete()
         if len(fitting) < len(wanted):
             log.warning("Deleting retained AOF files early, because they exceed aof-retention-max-size.")

@@ -17,7 +17,8 @@ from hashslot.cluster.failover import lease
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.slots import slots_to_ranges
 from hashslot.node.aof.directory import AofDirectory
-from hashslot.node.aof.retained_files import ROLES_FILE, RoleRecord, read_roles
+from hashslot.node.aof.noop_log import NoopLog
+from hashslot.node.aof.retained_files import NOOPS_SUFFIX, ROLES_FILE, RoleRecord, read_roles
 from hashslot.node.base.files import fsync_directory, open_descriptor, sync_path, write_atomically
 from hashslot.node.replication.state import Replication
 from hashslot.node.state.core import NodeCore
@@ -34,6 +35,8 @@ class RoleLog:
         self, core: NodeCore, directory: AofDirectory, replication: Replication, get_open_file: Callable[[], str]
     ) -> None:
         self._core, self._directory, self._replication, self._get_open_file = core, directory, replication, get_open_file
+        self.noops = NoopLog(replication, core.context)
+        self._record_count = 0
         self._is_started = False
         self._seen_state: tuple[object, ...] = ()
         self._role: RoleRecord | None = None
@@ -111,12 +114,14 @@ class RoleLog:
         return (has_begun or only_imports) and not lease.may_have_successor(cluster, self._core.io.monotonic_ms())
 
     def _append(self, now_ms: int, *, follows_step: bool) -> None:
-        """Append a record of the present role, and start to fsync it."""
+        """Append a record of the present role, begin its file of no-ops, and start to fsync it."""
         assert self._role is not None
         offset, end_ms = self._replication.offset, now_ms if self._is_current() else 0
-        self._tail.append(
-            replace(self._role, time_ms=now_ms, offset=offset, end_ms=end_ms, end_offset=offset, follows_step=follows_step)
-        )
+        record = replace(self._role, time_ms=now_ms, offset=offset, end_ms=end_ms, end_offset=offset)
+        self._record_count += 1
+        noops = f"{record.file}.{now_ms}-{self._record_count}{NOOPS_SUFFIX}" if record.file else ""
+        self.noops.switch_file(self._directory.retained_path / noops if noops else None)
+        self._tail.append(replace(record, noops=noops, follows_step=follows_step))
         self._write_tail()
         path = self._path
         self._core.io.run_in_thread(lambda: _sync_with_directories(path), lambda: None)

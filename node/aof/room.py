@@ -10,7 +10,13 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from hashslot.node.aof.retained_files import REMOVED_NODE_PREFIX, RETAINED_DIRECTORY, Generation, list_generations
+from hashslot.node.aof.retained_files import (
+    REMOVED_NODE_PREFIX,
+    RETAINED_DIRECTORY,
+    Generation,
+    list_generations,
+    list_noop_files,
+)
 
 _START_BYTES = 1 << 20
 """Enough for the small files that one node writes until it runs."""
@@ -41,11 +47,11 @@ def list_retained_aofs(aof_directory: Path, generations: Iterable[Generation]) -
     Raises: OSError.
     """
     retained = aof_directory / RETAINED_DIRECTORY
-    aofs = [
-        RetainedAof(each.end_s, [path for path in (each.manifest_path, *each.files) if path.parent == retained])
-        for each in generations
-        if each.manifest_path.parent == retained
-    ]
+    aofs = []
+    for generation in generations:
+        if generation.manifest_path.parent == retained:
+            paths = [path for path in (generation.manifest_path, *generation.files) if path.parent == retained]
+            aofs.append(RetainedAof(generation.end_s, paths + list_noop_files(aof_directory, {path.name for path in paths})))
     aofs += [RetainedAof(path.stat().st_mtime, [path]) for path in retained.glob(f"{REMOVED_NODE_PREFIX}*")]
     return sorted(aofs, key=lambda aof: aof.end_s)
 

@@ -277,9 +277,9 @@ class Node:
         )
         self.replication: Replication = Replication(core, self.dataset, self.rdb_saver, self.reply_gate, hooks)
         self.latency.watch_commits(self.replication.held_replies.timer)
-        self.propagator = Propagator(self.replication, self.context)
         self.broadcaster = Broadcaster(self.cluster, self.io, self.replication)
         self.aof = AppendOnlyFile(core, self.latency, self.replication, self.rdb_saver, self.reply_gate)
+        self.propagator = Propagator(self.replication, self.context, self.aof.roles.noops.end)
 
     def _create_client_features(self) -> None:
         """Create the subsystems that keep state for clients, such as their subscriptions and users."""

@@ -92,7 +92,7 @@ class Executor:
         self._spellings = node.commands.spellings
         self._clustered = node.clustered
         self._slot_mask = _SLOT_MASK if node.clustered else 0
-        self._replication = node.replication
+        self._replication, self._noops = node.replication, node.aof.roles.noops
         self._flags, self._count_changes = node.flags, node.rdb_saver.count_changes
         self._served = node.cluster.served_slots if node.cluster is not None else bytearray(b"\x01")
         """One byte per slot: 1 if this node serves the slot with no further routing checks.
@@ -125,7 +125,7 @@ class Executor:
         context, flags, ticks_ns = self._context, self._flags, self._ticks_ns
         lookup, served, mask = self._spellings.get, self._served, self._slot_mask
         replication, ready = self._replication, self._node.blocking.ready_keys
-        append, encode = out.append, client.encode
+        append, encode, noops = out.append, client.encode, self._noops
         batch: list[Args] = []  # Consecutive requests of the command `last`, timed together from `began_ns`.
         last, began_ns, batch_size = cast(Command, None), 0, self._command_log.timing_batch_size
         for args in requests:
@@ -148,6 +148,8 @@ class Executor:
                     context.client, context.database, context.slot = client, client.database, slot
                     try:
                         reply = call_handler(context, command, args)
+                        if noops.is_open and command.reveals is Reveals.WRITE and not (context.dirty or context.effects):
+                            self._record_noop(command, args)
                         if context.effects is not None or (context.dirty and (replication.is_feeding or ready)):
                             self.finish_write(args)
                         if reply.__class__ is Deferred:  # A long read continues in slices.
@@ -527,9 +529,17 @@ class Executor:
             client.spent_ns += ns  # A blocked request counts as one call, when it completes.
         else:
             self.record_call(client, command, args, ns)
+        if self._noops.is_open and not (context.dirty or context.effects):
+            self._record_noop(command, args)
         if context.dirty or context.effects is not None:
             self.finish_write(args)
         return reply
+
+    def _record_noop(self, command: Command, args: Args) -> None:
+        """Record that the request `args` has changed nothing, if it is a write."""
+        propagator = self._node.propagator
+        if self._noops.add(command, args, propagator.group_size) and not propagator.is_grouping:
+            self._noops.end()
 
     def _record_batch(self, client: Client, command: Command, batch: list[Args], ns: int) -> None:
         """Add `batch`, consecutive calls of `command` that took `ns` together, to the command statistics, and empty it."""

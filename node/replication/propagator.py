@@ -15,9 +15,12 @@ _NOT_PROPAGATED = "A write could not be propagated"
 class Propagator:
     """Decides where a write goes, and groups those of a transaction or script."""
 
-    def __init__(self, replication: Replication, context: Context) -> None:
-        """Create the sender of write commands to replicas and the AOF. `context` gives the running command's slot."""
-        self._replication, self._context = replication, context
+    def __init__(self, replication: Replication, context: Context, on_group_end: Callable[[bool], None]) -> None:
+        """Create the sender of write commands to replicas and the AOF. `context` gives the running command's slot.
+
+        `on_group_end` is called before a transaction or script is propagated, with whether it has any writes.
+        """
+        self._replication, self._context, self._on_group_end = replication, context, on_group_end
         self.targets = REPL_ALL
         """Where the writes of the running script go (`redis.set_repl`). `REPL_ALL` outside scripts."""
         self._group: list[tuple[int, Args]] | None = None
@@ -35,6 +38,11 @@ class Propagator:
     def is_grouping(self) -> bool:
         """Whether `group_writes` is collecting writes."""
         return self._group is not None
+
+    @property
+    def group_size(self) -> int:
+        """The number of writes that `group_writes` has collected."""
+        return len(self._group or ())
 
     def set_forwarder(self, forward_write: Callable[[int, Args], None] | None) -> None:
         """Register `forward_write(slot, args)` to receive each write while slots are being exported. None removes it."""
@@ -92,6 +100,7 @@ class Propagator:
         finally:
             self._group = None
             try:
+                self._on_group_end(bool(group))
                 self._feed_group(group)
             except MemoryError as error:
                 self._replication.divergence.on_write_lost(_NOT_PROPAGATED, error)

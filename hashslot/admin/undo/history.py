@@ -77,13 +77,18 @@ def show_history(paths: Sequence[Path], selection: WriteSelection, *, lists: boo
         command = shown and shown.format_undo(_find_address(directories), paths)
     if as_json:
         listed = [
-            {"time_s": second, "command": write.name, "arguments": [format_key(arg, len(arg)) for arg in write.args[1:]]}
+            {
+                "time_s": second,
+                "command": write.name,
+                "arguments": [format_key(arg, len(arg)) for arg in write.args[1:]],
+                "is_noop": bool(write.noop),
+            }
             for second, write in writes
         ]
         display.print_json({"rows": list(map(asdict, rows)), "writes": listed, "undo": command})
         return
     if writes:
-        table = [(_format_second(second), write.name, format_arguments(write.args[1:])) for second, write in writes]
+        table = [(_format_second(second), _format_name(write), format_arguments(write.args[1:])) for second, write in writes]
         display.print_table(("time", "command", "arguments"), table)
     elif rows:
         _print_rows(rows)
@@ -171,6 +176,11 @@ def _print_rows(rows: Sequence[Row]) -> None:
     display.print_table(headings, table, right=("writes", "per second"))
     if len(rows) > len(shown):
         echo(f"{len(rows) - len(shown):,} rows with lower rates are left out. Select less, or pass --json.")
+
+
+def _format_name(write: Write) -> str:
+    """Return the command of `write`, with a mark if it has changed nothing."""
+    return f"{write.name} (no-op)" if write.noop else write.name
 
 
 def _format_second(second: int) -> str:

@@ -85,6 +85,12 @@ class Undo(ExitStack):
             echo(f"Overwritten: in {format_count(len(overwritten), 'key')}, a later write has replaced damaged data.")
             echo("That write stays, and needs no change unless it was computed from the damage, as by (H)INCRBYFLOAT:")
             _print_keys(overwritten, lists_all=lists_all)
+        if revived := replay.revived - self._conflicts.keys():
+            echo(f"No-ops: in {format_count(len(revived), 'key')}, a write has changed nothing only because of the damage.")
+            echo("It now takes effect. If it is bad too, add it to the selection:")
+            _print_keys(revived, lists_all=lists_all)
+        for path in sorted(self._log.missing_noops):
+            echo(f"Warning: {path} is missing. A key that was deleted again in its time would come back.")
         _print_conflicts(self._conflicts, lists_all=lists_all)
         echo(f"{format_count(len(self._pending), 'key')} would change.")
         if samples := [(key, change) for key in islice(self._pending, _SAMPLES) if (change := replay.find_change(key))]:
@@ -94,11 +100,6 @@ class Undo(ExitStack):
                 echo(f"and {len(self._pending) - len(rows):,} more")
         elif self._unlogged:
             echo("The undo would only be logged, so that a later one does not bring these writes back.")
-        if returning := sum(not replay.actual.has(key) for key in self._pending):
-            echo(
-                f"Warning: {format_count(returning, 'deleted key')} would come back, even if your application has deleted "
-                "some again since. The AOF does not show a DEL of a missing key."
-            )
         return bool(self._pending or self._unlogged)
 
     def _find_scope(self) -> tuple[int, UndoScope]:

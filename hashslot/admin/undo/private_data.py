@@ -99,6 +99,14 @@ class PrivateData:
         except CommandError as error:
             return error
 
+    def run_at(self, args: Args, time_ms: int) -> bool:
+        """Run the request `args` as if it were the Unix time `time_ms`, and return whether it has changed data."""
+        context, saver = self._node.context, self._node.rdb_saver
+        now_ms, context.now_ms, changes = context.now_ms, time_ms, saver.unsaved_changes
+        self.run(args)
+        context.now_ms = now_ms
+        return saver.unsaved_changes != changes
+
     def encode(self, reply: Any) -> bytes:
         """Return a `reply` of `run` in RESP."""
         return self._client.encode(reply)

@@ -12,6 +12,7 @@ from hashslot.admin.undo.scope import KeyGroups, UndoScope
 from hashslot.admin.undo.write_log import MOVE, UNDO, LoggedTransaction, Write
 from hashslot.cluster.slots import key_slot
 from hashslot.formats.command_table import get_command_table
+from hashslot.node.aof.noop_log import NoopRecord
 from hashslot.node.protocol.errors import CommandError
 from hashslot.node.protocol.key_flags import find_keys_and_flags
 
@@ -24,6 +25,8 @@ _BY_POSITION = frozenset(("LSET", "LTRIM", "ZREMRANGEBYRANK", "SETRANGE", "JSON.
 _INDEX_IN_PATH = re.compile(rb"\[\s*[-:\d]")
 _CONDITIONAL = frozenset(("SETNX", "MSETNX", "MSETEX", "HSETNX", "RENAMENX", "COPY", "SMOVE", "LINSERT", "LPUSHX", "RPUSHX"))
 """These reply with a number below 1 if they do not apply. Others reply with a null or an error."""
+_REFUSABLE = _CONDITIONAL | {"SET", "HSETEX", "JSON.SET", "XADD", "DELEX", "DELIFEQ"}
+"""If one of these has changed nothing, its client has been told that its condition has failed."""
 
 
 class TwinReplay:
@@ -32,6 +35,7 @@ class TwinReplay:
     Attributes:
         affected: The keys whose two results may differ.
         overwritten: Those in which a later write has replaced or deleted a damaged value, or has replaced a damaged field.
+        revived: Those that a no-op changes in the wanted data.
         groups: The keys that a transaction or a command ties together, so that either all are replaced or none.
         touched: The keys that have had a write since the caller emptied this set.
     """
@@ -41,6 +45,7 @@ class TwinReplay:
         self.actual, self.wanted = actual, wanted
         self.affected: set[bytes] = set()
         self.overwritten: set[bytes] = set()
+        self.revived: set[bytes] = set()
         self.groups = KeyGroups()
         self.touched: set[bytes] = set()
         self._conflicts: dict[bytes, str] = {}
@@ -62,7 +67,10 @@ class TwinReplay:
         omitted_keys: list[bytes] = []
         for write, is_omitted in zip(transaction.writes, self.scope.find_omitted(transaction, missed), strict=True):
             if keys.issuperset(write.keys) and keys.issuperset(write.sources):
-                self._apply_write(transaction, write, is_omitted)
+                if write.noop is None:
+                    self._apply_write(transaction, write, is_omitted)
+                else:
+                    self._apply_noop(write, write.noop, is_omitted or write.name == UNDO)
                 omitted_keys += write.keys if is_omitted else ()
             else:
                 self._abandon(keys.intersection(write.keys))
@@ -89,7 +97,8 @@ class TwinReplay:
         is_replayed = not is_omitted and write.name not in (UNDO, MOVE)
         affected = self.affected.intersection(all_keys)
         for each in affected if is_replayed else ():
-            self._expire_wanted(each, end_ms)
+            if self._expire_wanted(each, end_ms) >= end_ms - 1000:
+                self._conflicts.setdefault(each, "of an expiry time in the second of a later write")
         if is_replayed and affected and key not in self._conflicts and self._may_hit_other_elements(write):
             self._add_conflict(write, f"a later {write.name} works by position, and may hit other elements")
         if is_replayed and (unreported := affected - self.overwritten):
@@ -106,6 +115,30 @@ class TwinReplay:
         if affected or (not is_replayed and write.name != MOVE):
             self.affected.update(write.keys)
             self.groups.link([*write.keys, *affected] if is_replayed else write.keys)
+
+    def _apply_noop(self, write: Write, record: NoopRecord, is_omitted: bool) -> None:
+        """Run `write`, which has not changed the actual data, on the wanted data unless it `is_omitted`."""
+        affected = self.affected.intersection((*write.keys, *write.sources))
+        if is_omitted:
+            self.affected.update(write.keys)
+        if is_omitted or not affected:
+            return
+        self.touched.update(write.keys)
+        for key in affected:
+            self._expire_wanted(key, record.time_ms)
+        before = list(map(self.wanted.read, write.keys)) if record.is_repeat else None
+        if not self.wanted.run_at(write.args, record.time_ms):
+            return
+        if write.name in _REFUSABLE:
+            self._add_conflict(write, f"a later {write.name} would have applied, but its client was told otherwise")
+        elif write.name in _BY_POSITION and not self.actual.has(write.keys[0]):  # Its client may have taken a batch.
+            self._add_conflict(write, f"a later {write.name} works by position, and may hit other elements")
+        elif before and before != list(map(self.wanted.read, write.keys)):
+            self._add_conflict(write, f"a later {write.name} was repeated an unknown number of times")
+        self._alike.difference_update(write.keys)
+        self.revived.update(write.keys)
+        self.affected.update(write.keys)
+        self.groups.link([*write.keys, *affected])
 
     def _may_hit_other_elements(self, write: Write) -> bool:
         """Return whether `write`, which is about to run, chooses elements by their position in values that differ."""
@@ -139,14 +172,15 @@ class TwinReplay:
         deleted: set[bytes | None] = set(write.args[2:]) or {None}
         return deleted if deleted <= self.actual.list_expiring(write.keys[0], end_ms).keys() else set()
 
-    def _expire_wanted(self, key: bytes, end_ms: int) -> None:
-        """Delete what expires only in the wanted `key`, before a write in the second that ends at `end_ms`."""
+    def _expire_wanted(self, key: bytes, end_ms: int) -> int:
+        """Delete what expires only in the wanted `key` before `end_ms`. Return the last such expiry time, or 0."""
+        last_ms = 0
         if times := self.wanted.list_expiring(key, end_ms):
             for field, time_ms in times.items() - self.actual.list_expiring(key, end_ms).items():
                 self.wanted.delete(key, field)
                 self._alike.discard(key)
-                if time_ms >= end_ms - 1000:
-                    self._conflicts.setdefault(key, "of an expiry time in the second of a later write")
+                last_ms = max(last_ms, time_ms)
+        return last_ms
 
     def _has_same_outcome(self, write: Write, actual: Any, wanted: Any) -> bool:
         """Return whether the `wanted` reply to `write` shows that it still does what the `actual` one has reported."""

@@ -4,6 +4,8 @@ A shard's writes are those of its primaries' stretches (`backup/stretches.py`), 
 that a failover has dropped are therefore left out. Those that only the successor has are read from its file, and anything
 else that is missing is an error. A stretch counts only for its own slots, which hides the copying and deleting of an atomic
 migration. A key-by-key migration looks like a client's DEL and RESTORE, so such pairs get the name `MOVE`.
+
+Each stretch's no-ops (`node/aof/noop_log.py`) are merged in at their offsets.
 """
 
 import heapq
@@ -12,10 +14,11 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import cache, lru_cache
-from itertools import dropwhile
+from itertools import chain, dropwhile
 from pathlib import Path
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from hashslot.admin.backup.aof_source import list_past_shards
 from hashslot.admin.backup.past import ClusterPast, find_aof_directories, format_time, has_roles
@@ -27,7 +30,8 @@ from hashslot.client.waiting import poll
 from hashslot.cluster.slotmap import ALL_SLOTS, ranges_to_bits
 from hashslot.cluster.slots import SlotRange, expand_ranges, key_slot
 from hashslot.formats.command_table import get_command_table
-from hashslot.node.aof.file_format import HEADER_BYTES, TIMESTAMP_PREFIX, find_first_position, parse_position
+from hashslot.node.aof.file_format import HEADER_BYTES, TIMESTAMP_PREFIX, encode_select, find_first_position, parse_position
+from hashslot.node.aof.noop_log import NoopReader, NoopRecord
 from hashslot.node.aof.reader import AofReader
 from hashslot.node.aof.retained_files import RETAINED_DIRECTORY, read_roles
 from hashslot.node.aof.verified_file import VerifiedFile
@@ -41,18 +45,30 @@ UNDO, MOVE = "UNDO", "MIGRATE"
 _FLUSHES = ("FLUSHALL", "FLUSHDB")
 _ARGUMENTS_PER_KEY = {"DEL": 1, "UNLINK": 1, "MSET": 2, "JSON.MSET": 3, "TS.MADD": 3}
 """The commands that treat each key by itself, and so count as one write for each."""
+_LOGGED_NAMES = {
+    **dict.fromkeys(("EXPIRE", "PEXPIRE", "EXPIREAT", "GETEX"), "PEXPIREAT"),
+    **dict.fromkeys(("HEXPIRE", "HPEXPIRE", "HEXPIREAT", "HGETEX"), "HPEXPIREAT"),
+    "GEOADD": "ZADD",
+}
+"""The names under which these are logged if they change data. A selection must find their no-ops under the same."""
 _COMMENT_START = ord("#")
+_SELECT = encode_select(0)
 _WRITE_DELAY_S = 2
 """How long a running node may take to write what its records already count."""
 
 
 class Write(Struct, gc=False):
-    """A logged request, with the `keys` that it changes and the `sources` that it only reads. A flush has neither."""
+    """A logged request, with the `keys` that it changes and the `sources` that it only reads. A flush has neither.
+
+    Attributes:
+        noop: Its record, if it has changed nothing.
+    """
 
     name: str
     args: Args
     keys: list[bytes]
     sources: Sequence[bytes] = ()
+    noop: NoopRecord | None = None
 
 
 class LoggedTransaction(Struct, gc=False):
@@ -104,7 +120,7 @@ class _FileCursor:
 
     def read(self, start: float, limit: float, since_s: int) -> Iterator[tuple[int, list[Args]]]:
         """Yield the second and the requests of each unread transaction between two offsets, from `since_s` on."""
-        for args, raw in self._reader.iter_requests():
+        for args, raw in self._reader.iter_requests() if self.offset < limit else ():
             if raw[0] == _COMMENT_START:
                 if raw.startswith(TIMESTAMP_PREFIX):
                     self._second = int(raw[len(TIMESTAMP_PREFIX) :])
@@ -112,7 +128,7 @@ class _FileCursor:
                     self.offset = position.offset
             else:
                 self.offset += len(raw)
-                if self._second < since_s or self.offset <= start:
+                if self._second < since_s or self.offset <= start or raw == _SELECT:
                     pass
                 elif len(args) == 1 and args[0].upper() == b"MULTI":
                     self._queued = []
@@ -127,9 +143,34 @@ class _FileCursor:
             if self.offset >= limit:
                 return
 
+    def merge(
+        self, records: Iterator[NoopRecord], start: float, limit: float, since_s: int
+    ) -> Iterator[tuple[int, int, list[Args], NoopRecord | None]]:
+        """Yield the second, the offset, the requests and the no-ops of the transactions in `read` and in `records`."""
+        record = next(records, None)
+        for second, requests in self.read(start, limit, since_s):
+            own = None
+            while record is not None and record.offset < self.offset and own is None:
+                if record.has_writes:
+                    own = record
+                else:
+                    yield record.time_ms // 1000, record.offset, [], record
+                record = next(records, None)
+            yield second, self.offset, requests, own
+        has_ended = self.offset >= limit
+        # A transaction that is not in the file has yet to be written, or has been dropped by a failover.
+        while record is not None and (has_ended or (record.offset <= self.offset and not record.has_writes)):
+            if not record.has_writes:
+                yield record.time_ms // 1000, record.offset, [], record
+            record = next(records, None)
+
 
 class WriteLog(ExitStack):
-    """The writes from the second `since_s` on, in the AOF `directories`. Shards without any of `slots` are not read."""
+    """The writes from the second `since_s` on, in the AOF `directories`. Shards without any of `slots` are not read.
+
+    Attributes:
+        missing_noops: The files of no-ops that were needed, but do not exist.
+    """
 
     def __init__(
         self, directories: Sequence[Path], since_s: int, slots: int = ALL_SLOTS, advance: Advance = ignore_progress
@@ -141,6 +182,8 @@ class WriteLog(ExitStack):
         self._starts_ms = {each.location: each.stretch.record.time_ms for each in shards if each.stretch}
         ClusterPast(directories).list_shards(math.inf)
         self._cursors: dict[tuple[Path, str], _FileCursor] = {}
+        self._noop_readers: dict[Path, NoopReader] = {}
+        self.missing_noops: set[Path] = set()
         self._imported: defaultdict[str, defaultdict[int, list[LoggedTransaction]]] = defaultdict(lambda: defaultdict(list))
         """The writes to slots that a shard is importing key by key. They come after all of the owner's."""
         self._moves: set[tuple[int, bytes]] | None = None
@@ -160,7 +203,7 @@ class WriteLog(ExitStack):
         deletions: dict[bytes, int] = {}
         with WriteLog(self._directories, self._since_s, ranges_to_bits(ranges)) as log:
             for transaction in log._read_all():
-                for write in transaction.writes:
+                for write in (each for each in transaction.writes if not each.noop):
                     for key in (key for key in write.keys if key_slot(key) in imported_slots):
                         deletion = deletions.pop(key, None)
                         if write.name == "DEL":
@@ -173,7 +216,7 @@ class WriteLog(ExitStack):
         """Return `transaction`, in which the writes that belong to a move now have that name."""
         assert self._moves is not None
         for write in transaction.writes:
-            if write.keys and (transaction.offset, write.keys[0]) in self._moves:
+            if write.keys and not write.noop and (transaction.offset, write.keys[0]) in self._moves:
                 write.name = MOVE
         return transaction
 
@@ -218,8 +261,7 @@ class WriteLog(ExitStack):
                 )
             for slot in _expand(record.slots).intersection(imported := self._imported[record.shard]):
                 yield from imported.pop(slot)
-            if cursor.offset < limit:
-                yield from self._read_stretch(stretch, cursor, start, limit)
+            yield from self._read_stretch(stretch, cursor, start, limit)
             reached[record.shard] = min(max(start, cursor.offset), limit)
         for imported in self._imported.values():
             while imported:
@@ -247,16 +289,16 @@ class WriteLog(ExitStack):
         """Yield the unread transactions of `stretch` between two offsets. Raises: AdminError if its file is damaged."""
         record, damage = stretch.record, ""
         owned, slots = _expand(record.slots), _expand(record.slots + record.importing)
-        is_first = self._starts_ms.get(stretch.directory) == record.time_ms
+        since_s = self._since_s if self._starts_ms.get(stretch.directory) == record.time_ms else 0
         try:
-            for second, requests in cursor.read(start, limit, self._since_s if is_first else 0):
-                name, key_index = _find_only_key(requests[0][0])
-                if key_index and len(requests) == 1:  # The usual case, in half the time.
+            for second, offset, requests, noops in cursor.merge(self._read_noops(stretch, since_s), start, limit, since_s):
+                if noops is None and len(requests) == 1:  # The usual case, in half the time.
+                    name, key_index = _find_only_key(requests[0][0])
                     key = requests[0][key_index]
-                    if key_slot(key) in owned and not key.startswith(SLOT_KEY_PREFIX):
-                        yield LoggedTransaction(second, cursor.offset, [Write(name, requests[0], [key])])
+                    if key_index and key_slot(key) in owned and not key.startswith(SLOT_KEY_PREFIX):
+                        yield LoggedTransaction(second, offset, [Write(name, requests[0], [key])])
                         continue
-                for transaction in _parse_transactions(second, cursor.offset, requests, slots):
+                for transaction in _parse_transactions(second, offset, _merge_writes(requests, noops), slots):
                     first = transaction.writes[0]
                     if first.keys and (slot := key_slot(first.keys[0])) not in owned:
                         first.name = MOVE if first.name.startswith("RESTORE") else first.name
@@ -267,6 +309,15 @@ class WriteLog(ExitStack):
             damage = str(error)
         if damage := damage or (cursor.file.damage if cursor.offset < limit else ""):
             raise AdminError(f"{cursor.file.path} is damaged: {damage}. See `hashslot aof check`")
+
+    def _read_noops(self, stretch: Stretch, since_s: int) -> Iterator[NoopRecord]:
+        """Yield the unread no-ops of `stretch` from `since_s` on, as `NoopReader.read` does."""
+        path = stretch.directory / RETAINED_DIRECTORY / stretch.record.noops
+        if path.is_file():
+            records = self._noop_readers.setdefault(path, NoopReader(path)).read()
+            yield from (each for each in records if each.time_ms >= 1000 * since_s)
+        else:
+            self.missing_noops.add(path)
 
 
 def _find_limits(stretches: Sequence[Stretch]) -> list[float]:
@@ -293,10 +344,19 @@ def _find_only_key(spelling: bytes) -> tuple[str, int]:
     return spelling.upper().decode("latin-1"), max(0, key_index)
 
 
-def _parse_transactions(second: int, offset: int, requests: list[Args], slots: frozenset[int]) -> list[LoggedTransaction]:
-    """Return what `requests` write to keys of `slots`, as one transaction. Only a flush divides that."""
+def _merge_writes(requests: list[Args], noops: NoopRecord | None) -> list[Write]:
+    """Return the writes of a transaction that has propagated `requests`, with its `noops` in their places."""
+    parts = list(map(_list_writes, requests))
+    for index, args in reversed(noops.requests) if noops else ():
+        writes = [replace(each, name=_LOGGED_NAMES.get(each.name, each.name), noop=noops) for each in _list_writes(args)]
+        parts.insert(min(index, len(requests)), writes)
+    return list(chain.from_iterable(parts))
+
+
+def _parse_transactions(second: int, offset: int, writes: list[Write], slots: frozenset[int]) -> list[LoggedTransaction]:
+    """Return those of `writes` that go to keys of `slots`, as one transaction. Only a flush divides that."""
     parts = [LoggedTransaction(second, offset, [])]
-    for write in (write for args in requests for write in _list_writes(args)):
+    for write in writes:
         if parts[-1].undo and write.name == "RPUSH":  # It names a key that has needed no change.
             write.args, write.keys = [b"EXISTS", write.args[2]], [write.args[2]]
         if write.name in _FLUSHES:

@@ -82,6 +82,7 @@ cdef extern from "net/engine.h":
         int (*run_queued_in_python)(Engine *, const Request *, size_t) noexcept
         void (*postpone_transaction)(Engine *, size_t, const Request *, int) noexcept
         void (*end_atomic_in_python)(Engine *) noexcept
+        void (*end_noops)(Engine *) noexcept
         void (*log_nested_request)(Engine *, const Request *, uint64_t) noexcept
         void (*count_error)(Engine *, const Command *, const char *, size_t) noexcept
         void (*notify_observers)(Engine *, const KeyEvent *) noexcept
@@ -118,7 +119,7 @@ cdef extern from "net/engine.h":
         RequestCost last_cost
         Buffer stream, atomic, rewritten
         size_t propagated_bytes
-        bint has_propagated, is_atomic_in_python
+        bint has_propagated, is_atomic_in_python, has_noops
         int atomic_depth, atomic_count
         int64_t heap_max, evict_reached
         int evict_policy, samples

@@ -46,6 +46,7 @@ cdef class HandlerAdapter:
         self.deferred_class, self.error_class = Deferred, CommandError
         self.retry_with_trimmed_tokens, self.required_level = retry_with_trimmed_tokens, required_level
         self.encode_error, self.known_errors = encode_error, {}
+        self.noops, self.propagator = node.aof.roles.noops, node.propagator
         error_reply_class = <PyObject *>CommandError
         node.context.fast_path = self
 
@@ -169,6 +170,8 @@ cdef class HandlerAdapter:
                 self.append_encoded(encode(reply))
         else:
             reply_python_value(&engine.call, reply, self.encode3 if engine.call.resp == 3 else self.encode2)
+        if not self.context.dirty and r.command.flags & CMD_WRITE and engine.call.propagates and not self.context.effects:
+            self.record_noop(r, args)
         if self.context.dirty or self.context.effects is not None:
             self.propagate(r, chunk, args)
         if self.context.events:
@@ -201,6 +204,24 @@ cdef class HandlerAdapter:
         else:
             propagate_effects(engine, context.effects)
             context.effects = None
+        return 0
+
+    cdef int record_noop(self, const Request *r, list args) except -1:
+        """Record that the write request `r` has changed nothing."""
+        cdef Engine *engine = self.engine
+        if not self.noops.is_open:
+            return 0
+        index = engine.atomic_count + self.propagator.group_size if engine.is_atomic_in_python else engine.atomic_count
+        if not self.noops.add(<object>r.command.python, args, index):
+            return 0
+        if not engine.atomic_depth:
+            return self.end_noops()
+        engine.has_noops = True
+        return 0
+
+    cdef int end_noops(self) except -1:
+        """Write the no-ops of the request or transaction that has ended, which is about to be propagated."""
+        self.noops.end(self.engine.atomic_count > 0, self.engine.stream.size)
         return 0
 
     cdef inline bint needs_replica_check(self, const Request *r, list args) except -1:
@@ -310,6 +331,11 @@ cdef bint has_zero_byte(const Request *r) noexcept:
         if memchr(r.argv[index].data, 0, r.argv[index].size) != NULL:
             return True
     return False
+
+
+cdef void end_noops(Engine *engine) noexcept:
+    """Write the no-ops of a transaction or script. See `EngineHooks`."""
+    (<Dispatcher>engine.dispatcher).adapter.end_noops()
 
 
 cdef int call_handler(Engine *engine, const Request *r, const char *chunk) noexcept:

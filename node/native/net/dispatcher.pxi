@@ -25,7 +25,7 @@ cdef class Dispatcher:
         self.engine.dispatcher = <void *>self
         hooks.enter_python, hooks.leave_python = enter_python_hook, leave_python_hook
         hooks.call_handler, hooks.redirect_request = call_handler, redirect_request
-        hooks.is_importing, hooks.end_asking = is_importing, end_asking
+        hooks.is_importing, hooks.end_asking, hooks.end_noops = is_importing, end_asking, end_noops
         hooks.run_queued_in_python, hooks.postpone_transaction = run_queued_in_python, postpone_transaction
         hooks.end_atomic_in_python, hooks.log_nested_request = end_atomic_in_python, log_nested_request
         hooks.count_error, hooks.notify_observers, hooks.record_tracked_read = count_error, notify_observers, record_read

@@ -86,11 +86,12 @@ static bool move_atomic_to_stream(Engine *engine) {
 
 void end_atomic(Engine *engine) {
     if (--engine->atomic_depth) return;
+    if (engine->has_noops && !engine->is_atomic_in_python) engine->hooks.end_noops(engine);
     if (engine->is_atomic_in_python) engine->hooks.end_atomic_in_python(engine);
     else if (engine->atomic_count && !move_atomic_to_stream(engine))
         propagate_encoded(engine, engine->atomic.data, engine->atomic.size, engine->atomic_count);
     engine->atomic.size = 0;
-    engine->atomic_count = 0;
+    engine->atomic_count = engine->has_noops = 0;
 }
 
 /* Keyspace events ------------------------------------------------------------------------------------------------------- */

@@ -51,6 +51,7 @@ typedef struct {
     int (*run_queued_in_python)(Engine *engine, const Request *request, size_t earlier_reply_size);
     void (*postpone_transaction)(Engine *engine, size_t reply_start, const Request *rest, int count);
     void (*end_atomic_in_python)(Engine *engine);
+    void (*end_noops)(Engine *engine); /* in net/adapter.pxi */
     void (*log_nested_request)(Engine *engine, const Request *request, uint64_t ticks);
     void (*count_error)(Engine *engine, const Command *command, const char *text, size_t size);
     void (*notify_observers)(Engine *engine, const KeyEvent *event);
@@ -121,6 +122,7 @@ struct Engine {
     Buffer atomic;           /* their commands so far, which are added to `stream` together */
     int atomic_count;        /* the number of commands in `atomic` */
     int is_atomic_in_python; /* whether Python collects them instead, because it has run one of the commands */
+    int has_noops;           /* whether `NoopLog` has requests of theirs, and waits for their end */
 
     /* Eviction */
     int64_t heap_max;          /* if the heap is larger than this, a write must evict first */

@@ -77,7 +77,7 @@ cdef class HandlerAdapter:
     cdef Engine *engine
     cdef ContextFields context
     cdef object executor, encode2, encode3, still_blocked, deferred_class, error_class
-    cdef object encode_error, retry_with_trimmed_tokens, required_level
+    cdef object encode_error, retry_with_trimmed_tokens, required_level, noops, propagator
     cdef dict known_errors  # the text of an error -> its encoded form and its code
     cdef dict event_names  # keeps each name alive, because its address identifies it
     cdef int traits  # those of the running request's command
@@ -90,6 +90,8 @@ cdef class HandlerAdapter:
     cdef inline int finish(self, const Request *r, const char *chunk, list args, reply) except -1
     cdef int append_encoded(self, bytes data) except -1
     cdef inline int propagate(self, const Request *r, const char *chunk, list args) except -1
+    cdef int record_noop(self, const Request *r, list args) except -1
+    cdef int end_noops(self) except -1
     cdef inline bint needs_replica_check(self, const Request *r, list args) except -1
     cdef int deliver_events(self) except -1
     cdef int fail(self, const Request *r, const char *chunk, list args, error) except -1

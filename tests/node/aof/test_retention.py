@@ -7,6 +7,7 @@ from unittest.mock import Mock
 import pytest
 
 from hashslot.node.aof import retention
+from hashslot.node.aof.retained_files import read_roles
 from tests.support.fakes.machines import ME
 from tests.support.simulated.sync_shards import KEY, SyncShards
 
@@ -15,13 +16,14 @@ from tests.support.simulated.sync_shards import KEY, SyncShards
 def test_files_are_not_read_until_one_has_to_go(monkeypatch, cause):
     shards = SyncShards(monkeypatch, aof_retention="60")
     retained = shards.nodes[ME].node.aof.directory.retained_path
+    replaced_noops = retained / read_roles(retained.parent)[-1].noops
     shards.pipeline(ME, "BGREWRITEAOF")
     shards.advance(10_000)
     monkeypatch.setattr(retention, "list_generations", list_generations := Mock(wraps=retention.list_generations))
     for _ in range(20):
         shards.pipeline(ME, f"INCR {KEY}")
         shards.advance(1000)
-    assert list(retained.glob("*.generation")) and not list_generations.called
+    assert list(retained.glob("*.generation")) and replaced_noops.is_file() and not list_generations.called
     if cause == "age":
         shards.advance(30_000)
     elif cause == "full disk":
@@ -29,4 +31,13 @@ def test_files_are_not_read_until_one_has_to_go(monkeypatch, cause):
     else:
         shards.pipeline(ME, "CONFIG SET aof-retention-max-size 1" if cause == "size limit" else "CONFIG SET aof-retention 5")
     shards.advance(5000)
-    assert not list(retained.glob("*.generation"))
+    assert not list(retained.glob("*.generation")) and not replaced_noops.exists()
+    assert (retained / read_roles(retained.parent)[-1].noops).is_file()
+
+
+def test_noops_alone_start_a_rewrite_so_that_their_file_can_be_deleted(monkeypatch):
+    shards = SyncShards(monkeypatch, auto_aof_rewrite_min_size="10000")
+    for number in range(500):
+        shards.pipeline(ME, f"DELIFEQ {KEY} other{number}")
+    shards.advance(3000)
+    assert shards.nodes[ME].node.aof.rewrites > 0

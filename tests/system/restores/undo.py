@@ -1,7 +1,7 @@
 """Runs of `undo`, with random selections of writes to every type of key.
 
 The model is a standalone server that gets the clients' own requests, without the selected ones. It shares neither the log
-nor the replay with the command.
+nor the replay with the command. It also gets the requests that have changed nothing, but not those that have failed.
 """
 
 import re
@@ -26,33 +26,33 @@ TAGS = [next(tag for tag in count() if key_slot(b"%d" % tag) == slot) for slot i
 """The two in the middle are in slots that move."""
 
 # K and L are keys, T is a text, N a small number, I a growing number and E an expiry time. A request that is marked with ?
-# has changed nothing if its reply is 0 or null. One that is marked with ! writes L too.
+# is a pop, which does not count if it returns nothing. One that is marked with ! writes L too.
 KINDS = {
-    "string": ("GET K", "SET K T; SET K T PXAT E; APPEND K T; SETRANGE K 2 T; ?SETNX K T; ?COPY L K REPLACE; !RENAME L K"),
+    "string": ("GET K", "SET K T; SET K T PXAT E; APPEND K T; SETRANGE K 2 T; SETNX K T; COPY L K REPLACE; !RENAME L K"),
     "counter": ("GET K", "INCRBY K N; INCRBY K N; DECRBY K N; SET K N; SET K T"),
-    "bitmap": ("GET K", "?BITOP OR K K L; SETBIT K I 1"),
-    "hash": ("HGETALL K; HPEXPIRETIME K FIELDS 1 1", "HSET K N T; HINCRBY K n N; ?HDEL K N; ?HPEXPIREAT K E FIELDS 1 1"),
-    "list": ("LRANGE K 0 -1", "RPUSH K T; RPUSH K T; LPUSH K T; ?LPOP K; ?LREM K 0 T; ?!LMOVE L K LEFT RIGHT; LSET K 1 T"),
+    "bitmap": ("GET K", "BITOP OR K K L; SETBIT K I 1"),
+    "hash": ("HGETALL K; HPEXPIRETIME K FIELDS 1 1", "HSET K N T; HINCRBY K n N; HDEL K N; HPEXPIREAT K E FIELDS 1 1"),
+    "list": ("LRANGE K 0 -1", "RPUSH K T; RPUSH K T; LPUSH K T; ?LPOP K; LREM K 0 T; ?!LMOVE L K LEFT RIGHT; LSET K 1 T"),
     "queue": ("LRANGE K 0 -1", "RPUSH K I; RPUSH K I; LPUSH K I; LPUSH K I; LTRIM K 1 -1"),
-    "ranking": ("ZRANGE K 0 -1", "?ZADD K N I; ?ZADD K N I; ?ZADD K N I; ?ZREMRANGEBYRANK K 0 0"),
-    "set": ("SORT K ALPHA", "?SADD K T; ?SADD K N; ?SREM K T; ?SUNIONSTORE K K L; ?!SMOVE L K T"),
-    "zset": ("ZRANGE K 0 -1 WITHSCORES", "ZINCRBY K N T; ?ZADD K CH N T; ?ZREM K T; ?GEOADD K CH N N T"),
-    "stream": ("XRANGE K - +; XPENDING K g", "XADD K I f T; XADD K I f T; XGROUP CREATE K g 0 MKSTREAM; ?XTRIM K MINID I"),
-    "hll": ("PFCOUNT K K", "?PFADD K I"),
-    "json": ("JSON.GET K", 'JSON.SET K $ {"n":0,"a":[]}; JSON.NUMINCRBY K .n N; JSON.ARRAPPEND K .a N'),
-    "array": ("ARGETRANGE K 0 9", "ARSET K N T"),
-    "bloom": ("BF.MEXISTS K a b c dd", "BF.RESERVE K 0.001 50; ?BF.INSERT K NOCREATE ITEMS T"),
-    "cuckoo": ("CF.MEXISTS K a b c dd", "CF.RESERVE K 500; CF.INSERT K NOCREATE ITEMS T"),
+    "ranking": ("ZRANGE K 0 -1", "ZADD K N I; ZADD K N I; ZADD K N I; ZREMRANGEBYRANK K 0 0"),
+    "set": ("SORT K ALPHA", "SADD K T; SADD K N; SREM K T; SUNIONSTORE K K L; !SMOVE L K T"),
+    "zset": ("ZRANGE K 0 -1 WITHSCORES", "ZINCRBY K N T; ZADD K CH N T; ZREM K T; GEOADD K CH N N T"),
+    "stream": ("XRANGE K - +; XPENDING K g", "XADD K I f T; XADD K I f T; XGROUP CREATE K g 0 MKSTREAM; XTRIM K MINID I"),
+    "hll": ("PFCOUNT K K", "PFADD K I"),
+    "json": ("JSON.GET K", 'JSON.SET K $ {"n":0,"a":[]}; JSON.NUMINCRBY K .n N; JSON.ARRAPPEND K .a N; JSON.DEL K .n'),
+    "array": ("ARGETRANGE K 0 9", "ARSET K N T; ARDEL K N"),
+    "bloom": ("BF.MEXISTS K a b c dd", "BF.RESERVE K 0.001 50; BF.INSERT K NOCREATE ITEMS T"),
+    "cuckoo": ("CF.MEXISTS K a b c dd", "CF.RESERVE K 500; CF.INSERT K NOCREATE ITEMS T; CF.DEL K T"),
     "cms": ("CMS.QUERY K a b c dd", "CMS.INITBYDIM K 50 3; CMS.INCRBY K T N"),
     "topk": ("TOPK.COUNT K a b c dd", "TOPK.RESERVE K 5 500 5 0.9; TOPK.ADD K T"),
     "tdigest": ("TDIGEST.MIN K; TDIGEST.MAX K", "TDIGEST.CREATE K; TDIGEST.ADD K I"),
-    "series": ("TS.RANGE K - +", "TS.ADD K I N"),
-    "vectors": ("VRANGE K - + -1", "?VADD K VALUES 2 N 1 I; ?VADD K VALUES 2 1 N I"),
-    "suggestions": ("FT.SUGLEN K", "FT.SUGADD K I 1"),
+    "series": ("TS.RANGE K - +", "TS.ADD K I N; TS.ADD K I N; TS.DEL K 0 I"),
+    "vectors": ("VRANGE K - + -1", "VADD K VALUES 2 N 1 I; VADD K VALUES 2 1 N I; VADD K VALUES 2 1 1 N; VREM K N"),
+    "suggestions": ("FT.SUGLEN K", "FT.SUGADD K I 1; FT.SUGADD K N 1; FT.SUGDEL K N"),
 }
 """For each kind of key, the requests that read it, and those that write it."""
 _NEEDING_CREATION = frozenset(("stream", "json", "bloom", "cuckoo", "cms", "topk", "tdigest"))
-_GENERIC = ("?DEL K", "?PEXPIREAT K E", "?PERSIST K")
+_GENERIC = ("DEL K", "PEXPIREAT K E", "PERSIST K")
 _BY_POSITION = {
     "LSET": ("LRANGE K 0 -1", "LINDEX K 1"),
     "LTRIM": ("LRANGE K 0 -1", "LINDEX K 0"),
@@ -66,7 +66,7 @@ _CONFLICTING = frozenset(("L", "LPOP", "SETNX", *_BY_POSITION))
 
 @dataclass
 class Write:
-    """A request that has changed `keys`. Those of one transaction have the same `unit`."""
+    """A request that has written to `keys`, with or without a change. Those of one transaction have the same `unit`."""
 
     unit: int
     phase: int
@@ -95,7 +95,7 @@ class UndoRun:
         return self.clients[server]
 
     def write(self, random, *, is_concurrent=False):
-        """Send a random request or transaction, and note what has changed data."""
+        """Send a random request or transaction, and note its writes."""
         tag, unit, drafts = random.choice(TAGS), next(self.numbers), []
         for _ in range(1 if is_concurrent else random.choice((1, 1, 1, 3))):
             kind = random.choice(self.kinds)
@@ -104,7 +104,7 @@ class UndoRun:
                 templates = [each for each in templates if _CONFLICTING.isdisjoint(each.lstrip("?").split())]
                 templates = [each for each in templates if (kind, each) != ("counter", "SET K T")]
             if is_concurrent and random.random() < 0.98:  # Or these would soon remove all differences.
-                templates = [each for each in templates if not each.startswith(("?DEL", "SET K"))]
+                templates = [each for each in templates if not each.startswith(("DEL", "SET K"))]
             key, other = (f"{kind}:{{{tag}}}:{number}" for number in random.sample(range(2), 2))
             values = {"K": key, "L": other, "T": random.choice(("a", "b", "c", "dd")), "N": random.randrange(1, 5)}
             values |= {"I": next(self.numbers), "E": self.expiry_ms + random.randrange(9) * DAY_MS}
@@ -114,11 +114,10 @@ class UndoRun:
             drafts.append((template, Write(unit, len(self.starts), name, request, keys)))
         pipeline = self.connect(key).pipeline(transaction=len(drafts) > 1)
         for _, write in drafts:
-            pipeline.exists(write.keys[0]).execute_command(*write.request)
-        replies = pipeline.execute(raise_on_error=False)
-        for (template, write), existed, reply in zip(drafts, replies[::2], replies[1::2], strict=True):
-            is_idle = reply in (0, None, [0], [-2]) if template.startswith("?") else write.name == "LTRIM" and not existed
-            if not is_idle and not isinstance(reply, Exception):
+            pipeline.execute_command(*write.request)
+        for (template, write), reply in zip(drafts, pipeline.execute(raise_on_error=False), strict=True):
+            is_empty_pop = template.startswith("?") and reply is None
+            if not is_empty_pop and not isinstance(reply, Exception):
                 self.writes.append(write)
 
     def write_phase(self):

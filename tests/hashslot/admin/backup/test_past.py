@@ -14,7 +14,7 @@ from hashslot.admin.remote.connection import AdminError
 from hashslot.cluster.slotmap import bits_to_slots
 from hashslot.cluster.slots import key_slot, slots_to_ranges
 from hashslot.node.aof.directory import AofDirectory
-from hashslot.node.aof.retained_files import RoleRecord, list_generations
+from hashslot.node.aof.retained_files import RoleRecord, list_generations, read_roles
 from hashslot.node.aof.retention import AofRetention
 from hashslot.node.persistence.rdb import RdbWriter
 from hashslot.node.settings.config import Config
@@ -161,7 +161,9 @@ def test_oldest_files_give_way_to_the_limits(cluster, setting):
     rewrite(server)
     assert ClusterPast([aof]).find_earliest_s() == earliest_s
     server.client.config_set(*setting)
-    until(lambda: [path.name for path in (aof / "retained").iterdir()] == ["roles.jsonl"], "deleted")
+    records = read_roles(aof)
+    current = {"roles.jsonl", *(each.noops for each in records if each.file == records[-1].file)}
+    until(lambda: {path.name for path in (aof / "retained").iterdir()} == current, "deleted")
     until(lambda: (ClusterPast([aof]).find_earliest_s() or 0) > earliest_s, "moved on")
     server.client.config_set("aof-retention", 0)
     rewrite(server)

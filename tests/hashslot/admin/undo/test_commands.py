@@ -6,6 +6,7 @@ import shlex
 import shutil
 import threading
 import time
+from contextlib import nullcontext
 from random import Random
 
 import pytest
@@ -74,14 +75,85 @@ def test_history_prints_the_command_that_undoes_its_writes_and_undo_the_one_that
     assert shard.client.hgetall("order:2") == {b"total": b"0", b"seen": b"1"}
 
 
-def test_plan_says_what_it_leaves_out_and_what_the_log_cannot_show(shard):
+def test_plan_says_what_it_leaves_out(shard):
     shard.send("; ".join(f"SET cart:{number} 1" for number in range(8)))
     shard.damage("; ".join(f"DEL cart:{number}" for number in range(7)) + "; EXPIRE cart:7 999")
     output = shard.undo("--dry-run")
-    assert "\nand 3 more\n" in output and "7 deleted keys would come back" in output
+    assert "\nand 3 more\n" in output
     output = shard.undo("--dry-run", "--command", "PEXPIREAT")
-    assert re.search(r"'cart:7' \| TTL \d+ s +\| no TTL", output) and "come back" not in output
+    assert re.search(r"'cart:7' \| TTL \d+ s +\| no TTL", output)
     assert "the good ones too" in shard.history() and "the good ones" not in shard.history("--command", "DEL")
+
+
+@pytest.mark.parametrize("wrapper", ["{}", "MULTI; {}; EXEC"])
+def test_write_that_has_changed_nothing_only_because_of_the_damage_takes_effect(shard, wrapper):
+    shard.send("FLUSHALL; SET {n}gone 1; SET {n}ttl 1; HSET {n}hash a 1 b 2; RPUSH {n}cap c b a; RPUSH {n}new old")
+    shard.send("RPUSH {n}jobs j1 j2")
+    shard.damage("DEL {n}gone {n}ttl {n}hash {n}cap {n}new {n}jobs; SADD {n}set m")
+    later = "DEL {n}gone; EXPIRE {n}ttl 500; HDEL {n}hash a; LPUSH {n}cap d; LTRIM {n}cap 0 1; SADD {n}set m; LPOP {n}jobs"
+    shard.send(wrapper.format(later + "; DEL {n}new; RPUSH {n}new fresh"))
+    expiry_s = time.time() + 500
+    assert "DEL (no-op)" in shard.history("--match", "{n}gone")
+    pass_second()
+    output, client = shard.undo(), shard.client
+    assert "No-ops: in 6 keys" in output and "Conflict" not in output
+    assert not client.exists("{n}gone") and expiry_s - 0.5 < client.pexpiretime("{n}ttl") / 1000 <= expiry_s
+    assert client.hkeys("{n}hash") == [b"b"] and client.smembers("{n}set") == {b"m"}
+    lists = [client.lrange(f"{{n}}{name}", 0, -1) for name in ("cap", "new", "jobs")]
+    assert lists == [[b"d", b"c"], [b"fresh"], [b"j1", b"j2"]]
+
+
+@pytest.mark.parametrize("slow_call", ["", "redis.call('TIME')redis.call('DBSIZE')redis.call('SORT',KEYS[1],'ALPHA')"])
+@pytest.mark.parametrize("is_monitored", [False, True])
+def test_noop_keeps_its_place_and_its_script_in_a_pipeline(shard, slow_call, is_monitored):
+    script = f"redis.call('SADD',KEYS[1],'x'){slow_call}redis.call('SREM',KEYS[1],'a')redis.call('SADD',KEYS[1],'a')"
+    shard.send("DEL placed; SADD placed a b c")
+    since = pass_second()
+    with shard.client.monitor() if is_monitored else nullcontext():
+        pipeline = shard.client.pipeline(transaction=False).delete("placed").srem("placed", "b")
+        pipeline.eval(script + "redis.call('SREM',KEYS[1],'c')", 1, "placed").execute()
+    shard.times = "--since", since, "--until", pass_second()
+    listed = json.loads(shard.history("--match", "placed", "--json"))["writes"]
+    assert [each["is_noop"] for each in listed] == [False, True, False, True, False, True]
+    shard.undo("--command", "DEL,SREM", "--transactions", "keep")
+    assert shard.client.smembers("placed") == {b"a", b"b", b"x"}
+
+
+def test_noop_is_selected_under_the_name_of_its_effect(shard):
+    shard.send("SET twice 1")
+    shard.damage("DEL twice; DEL twice; EXPIRE twice 99")
+    shard.undo("--command", "DEL,PEXPIREAT")
+    assert shard.client.ttl("twice") == -1
+
+
+def test_noop_is_a_conflict_if_its_client_has_relied_on_it_or_its_repetitions_matter(shard):
+    shard.send("SET cached old; RPUSH batch a b c; RPUSH same x x x x x x x x x; SET held owner")
+    shard.damage("DEL cached; DEL batch; DEL same; SET claimed bad; SET held bad")
+    shard.send(
+        "SET cached new XX; LTRIM batch 100 -1; SET claimed me NX; SET held me NX; " + "; ".join(["LREM same 1 x"] * 5)
+    )
+    output = shard.undo()
+    assert "told otherwise:\n  'cached'\n  'claimed'\n" in output and "other elements:\n  'batch'\n" in output
+    assert "number of times:\n  'same'\n" in output and shard.client.get("held") == b"owner"
+
+
+def test_polling_changes_neither_the_stream_nor_the_aof_and_takes_little_room(tmp_path):
+    def read_counters():
+        info = shard.client.info()
+        return [info[name] for name in ("master_repl_offset", "aof_current_size", "rdb_changes_since_last_save")]
+
+    with start_cluster(tmp_path) as nodes:
+        shard = Shard(nodes)
+        shard.damage("SET lock owner")
+        before, pipeline = read_counters(), shard.client.pipeline(transaction=False)
+        for number in range(2000):
+            pipeline.lpop("queue").set("lock", number, nx=True).zrem("due", "job").bitfield("bits").get("u8", 0).execute()
+        pipeline.execute()
+        assert read_counters() == before
+        assert 0 < sum(path.stat().st_size for path in tmp_path.rglob("*.noops")) < 1000
+        for path in tmp_path.rglob("*.noops"):
+            path.unlink()
+        assert ".noops is missing" in shard.undo("--dry-run")
 
 
 def test_undos_add_up_also_for_a_key_that_the_first_has_not_changed(shard):
