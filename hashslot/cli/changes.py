@@ -111,6 +111,8 @@ def _change_cluster(command: str, selection: dict[str, Any], yes: bool, dry_run:
         problem = end_sentence(str(error))
         _fail(command, f"{problem} {_RESUME}" if cluster and cluster.is_changing else problem, 1)
     except OSError as error:
+        if isinstance(error, BrokenPipeError) and not (cluster and cluster.is_changing):
+            raise  # click exits quietly.
         _fail(command, f"Cannot use {error.filename or 'the directory of the cluster'}: {error.strerror}. {_RESUME}", 1)
     except Interrupted, KeyboardInterrupt:
         _fail(command, f"Interrupted. The cluster keeps running. {_RESUME}", INTERRUPTED_STATUS)
