@@ -9,15 +9,15 @@ import hmac
 
 from hashslot.gossip.login import MAX_OFFERED_KEYS, Keys
 from hashslot.node.access.launcher_login import CONTROL_USER
-from hashslot.node.access.user import DEFAULT_USER, User, hash_password
+from hashslot.node.access.user import DEFAULT_USER, hash_password
 from hashslot.node.access.users import Users
 from hashslot.node.settings.config import Config
 from hashslot.node.settings.setting_types import to_bytes
 
 
-def has_password(users: Users, config: Config) -> bool:
+def has_password(users: Users) -> bool:
     """Return whether a client must log in before it can act as a node."""
-    return not (users.default.is_open and _may_join_bus(users.default, users, config))
+    return not (users.default.is_open and users.may_act_as_node(users.default))
 
 
 def derive_keys(users: Users, config: Config, *, accepts_digests: bool) -> Keys:
@@ -28,13 +28,13 @@ def derive_keys(users: Users, config: Config, *, accepts_digests: bool) -> Keys:
     password is rotated, two nodes may have no other key in common.
     """
     own_name = config.masteruser or DEFAULT_USER
-    holders = [user for user in users.by_name.values() if user.passwords and _may_join_bus(user, users, config)]
+    holders = [user for user in users.by_name.values() if user.passwords and users.may_act_as_node(user)]
     holders.sort(key=lambda user: (user.name != own_name, user.name))
     digests = [digest for user in holders for digest in user.passwords]
     passwords = [to_bytes(password) for password in (config.masterauth, config.requirepass) if password]
     known = {hash_password(password): hmac.digest(password, b"hashslot bus key", "sha256") for password in passwords}
     own = [hash_password(to_bytes(config.masterauth))] if config.masterauth else []
-    if own_name == CONTROL_USER or not has_password(users, config):  # No password in the ACL could contradict it.
+    if own_name == CONTROL_USER or not has_password(users):  # No password in the ACL could contradict it.
         digests += own
     offered = [known[digest] for digest in own + digests if digest in known] + own + digests
     accepted = {known[digest] for digest in digests if digest in known}
@@ -43,10 +43,3 @@ def derive_keys(users: Users, config: Config, *, accepts_digests: bool) -> Keys:
     else:
         accepted.update(digest for user in holders if user.name == own_name for digest in user.passwords.keys() - known)
     return Keys(tuple(dict.fromkeys(offered))[:MAX_OFFERED_KEYS], frozenset(accepted), frozenset(digests) - accepted)
-
-
-def _may_join_bus(user: User, users: Users, config: Config) -> bool:
-    """Return whether `user` is enabled, and is the nodes' own user or may replicate."""
-    psync = users.catalog.find_command(b"psync")
-    may_replicate = any(selector.commands is None or psync in selector.commands for selector in user.selectors)
-    return user.enabled and (may_replicate or user.name == (config.masteruser or DEFAULT_USER))

@@ -134,6 +134,12 @@ class Users:
         """Whether new users start with access to all pub/sub channels (`acl-pubsub-default allchannels`)."""
         return self._config.acl_pubsub_default == "allchannels"
 
+    def may_act_as_node(self, user: User) -> bool:
+        """Return whether `user` is enabled, and is the nodes' own user or may replicate."""
+        psync = self.catalog.find_command(b"psync")
+        may_replicate = any(selector.commands is None or psync in selector.commands for selector in user.selectors)
+        return user.enabled and (may_replicate or user.name == (self._config.masteruser or DEFAULT_USER))
+
     def format_acl_lines(self) -> list[bytes]:
         """Return one line per user, in the format of ACL LIST and the ACL file."""
         return [b"user %b %b" % (to_bytes(user.name), bytes(user)) for user in self]
@@ -346,8 +352,12 @@ class Users:
         """Raise CommandError (CLUSTERDOWN) if the cluster may have revoked `user` while this node was down.
 
         The default user and the nodes' own are exempt, so that an operator can repair a cluster that has lost its majority.
+        If neither is enabled, so are the users with whose passwords the nodes then log in to the bus.
         """
-        if user.name not in (DEFAULT_USER, self._config.masteruser) and not self.are_confirmed():
+        if self.are_confirmed():
+            return
+        exempt = [name for name in (DEFAULT_USER, self._config.masteruser) if (each := self.get(name)) and each.enabled]
+        if not (user.name in exempt if exempt else self.may_act_as_node(user)):
             raise CommandError(errors.USERS_UNCONFIRMED)
 
     def must_hide_masterauth(self, client: Client) -> bool:

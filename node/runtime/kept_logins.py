@@ -8,7 +8,6 @@ a change lasts.
 The file is the only record, so `hashslot up` and `restart` delete it when the cluster's options have its changes.
 """
 
-import math
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
@@ -29,7 +28,7 @@ from hashslot.node.access.user import DEFAULT_USER, User
 from hashslot.node.access.users import Users, parse_user_directive
 from hashslot.node.base.logs import log
 from hashslot.node.settings.config import Config
-from hashslot.node.settings.decisions import Decision, choose_latest, merge
+from hashslot.node.settings.decisions import Decision, ValueSource, choose_latest, merge
 from hashslot.node.settings.setting_types import to_bytes, to_text
 
 
@@ -51,10 +50,10 @@ class KeptLogins:
         self._directory = Path(config.dir).absolute()
         self._logins = describe_logins(config, users.by_name)
         """The values of the entries when the file was last brought up to date."""
-        self._acl_file_ms = Path(config.aclfile).stat().st_mtime * 1000 if config.aclfile else math.inf
-        """When the users were configured, if that is known. A later change on another member overrules them."""
         stored = read_changes(self._directory)
         changes = select_lasting(stored, self._logins)
+        if config.aclfile:
+            changes |= self._record_edits({name: stored[name] for name in stored.keys() - {*changes, *SETTINGS}})
         password = changes.get("requirepass")
         if password and self._uses_for_replication(password.configured):
             changes.setdefault("masterauth", password)
@@ -70,6 +69,13 @@ class KeptLogins:
         config.after_change(SETTINGS, self._on_settings_changed)
         users.change_listeners.append(self._store_changes)
         self._password = to_bytes(config.requirepass)
+
+    def _record_edits(self, replaced: LoginChanges) -> LoginChanges:
+        """Return the edits of the `aclfile` that have `replaced` changes. Their time overrules the other members' copies."""
+        status = Path(self._config.aclfile).stat()
+        edited_ms = int(max(status.st_mtime, status.st_ctime) * 1000)  # A file that was moved keeps its mtime.
+        rules = {name: self._logins.get(name, b"") for name in replaced}
+        return {name: Decision(each, each, max(edited_ms, replaced[name].changed_ms + 1)) for name, each in rules.items()}
 
     def _uses_for_replication(self, password: bytes) -> bool:
         """Return whether the node logs in to its primary with the default user's `password`, and so must follow a change."""
@@ -146,12 +152,12 @@ class KeptLogins:
             own = read_changes(self._directory)
             configured = self._logins | {name: change.configured for name, change in own.items()}
             offered = {name: change for name, change in decode_changes(data).items() if name.startswith(USER_PREFIX)}
-            overruling = {
+            saved = {  # The other member's `aclfile` has these, and ours may have missed them.
                 name: Decision(configured.get(name, b""), change.value, change.changed_ms)
                 for name, change in offered.items()
-                if change.changed_ms > self._acl_file_ms
+                if self._config.aclfile and change.changed_ms and change.source is ValueSource.CONFIGURED
             }
-            latest = choose_latest([own, select_lasting(offered, configured), overruling])
+            latest = choose_latest([own, select_lasting(offered, configured), saved])
             later = {name: change for name, change in latest.items() if change != own.get(name)}
             if not later:
                 return

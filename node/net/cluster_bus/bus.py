@@ -171,7 +171,7 @@ class ClusterBus:
         self._listeners = await open_listeners(
             self._loop, hosts, port, lambda: self._transports.accept_node(self._accept), config.tcp_backlog, "cluster bus"
         )
-        enforce_bus_protection(config, port, has_password=has_password(self._node.users, config))
+        enforce_bus_protection(config, port, has_password=has_password(self._node.users))
         try:
             self._persist(events.Persist())
         except OSError as error:  # Without a first save, there is no state that it could announce while it abstains.

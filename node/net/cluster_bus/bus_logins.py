@@ -104,7 +104,7 @@ class BusLogins:
         """Whether the node's settings ask for the login, and give it a password to check."""
         is_enabled = self._config.cluster_bus_port_protected_mode != "no"
         has_keys = bool(self._get_keys(LoginLevel.DIGEST).accepted)
-        return is_enabled and has_keys and bus_keys.has_password(self._users, self._config)
+        return is_enabled and has_keys and bus_keys.has_password(self._users)
 
     @property
     def is_required(self) -> bool:
@@ -327,7 +327,7 @@ class BusLogins:
         is_exposed = not self.is_required and not self._config.tls_cluster
         fields: dict[str, int | str] = {
             "cluster_bus_requires_login": int(self.is_required),
-            "cluster_bus_open": int(is_exposed and bus_keys.has_password(self._users, self._config)),
+            "cluster_bus_open": int(is_exposed and bus_keys.has_password(self._users)),
         }
         if self._is_wanted and (awaited := self._list_awaited_members(LoginLevel.DIGEST)):
             fields["cluster_bus_login_waiting_for"] = " ".join(member.id for member in awaited if not member.in_handshake)

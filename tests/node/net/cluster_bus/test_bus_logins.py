@@ -268,7 +268,7 @@ def test_only_passwords_of_users_that_may_act_as_nodes_open_the_bus(users, setti
     for line in users:
         name, *rules = line.encode().split()
         node.users.set_user(name, rules)
-    assert has_password(node.users, node.config) == is_closed
+    assert has_password(node.users) == is_closed
     shown = {hash_password(each.encode()) for each in accepted}
     digests = {key for key in derive_keys(node.users, node.config, accepts_digests=True).accepted if len(key) == 64}
     assert digests == shown
@@ -426,34 +426,54 @@ def test_restarted_nodes_in_a_minority_let_no_revoked_user_in_and_admit_the_othe
         assert world.pipeline(node, "AUTH ops ops") == [b"OK"]
 
 
-@pytest.mark.parametrize("is_edited_later", [False, True])
-def test_later_one_of_an_acl_file_and_a_saved_deletion_on_another_member_wins(tmp_path, is_edited_later):
+def start_with_acl_file(world, node, path):
+    world.start_again(node)
+    member = world.nodes[node]
+    member.node.config.load("aclfile", [str(path)])
+    member.node.users.load()
+    member.io.bus.logins.share_users(KeptLogins(member.node.config, member.node.users, lambda: member.node.now_ms))
+    world.advance(500)
+
+
+def test_saved_deletion_overrules_the_acl_file_of_a_node_that_was_down_even_if_another_user_was_edited(tmp_path):
     world = Shards()
-
-    def start_with_file(node):
-        member = world.nodes[node]
-        member.node.config.load("aclfile", [str(tmp_path / node)])
-        member.node.users.load()
-        member.io.bus.logins.share_users(KeptLogins(member.node.config, member.node.users, lambda: member.node.now_ms))
-
-    def write_file(node):
-        (tmp_path / node).write_text("user app on >app\n")
-        os.utime(tmp_path / node, (world.nodes[ME].node.now_ms / 1000,) * 2)
-
     for node in (ME, E):
-        write_file(node)
-        start_with_file(node)
+        (tmp_path / node).write_text("user app on >app\n")
+        start_with_acl_file(world, node, tmp_path / node)
     world.kill(E)
-    world.advance(100)
     run(world.nodes[ME], "ACL", "DELUSER", "app")
     run(world.nodes[ME], "ACL", "SAVE")
-    world.advance(100)
-    if is_edited_later:
-        write_file(E)
+    (tmp_path / E).write_text("user app on >app\nuser ops on >ops\n")
+    start_with_acl_file(world, E, tmp_path / E)
+    assert sorted(world.nodes[E].node.users.by_name) == ["default", "ops"]
+
+
+def test_user_that_is_removed_by_putting_back_older_acl_files_stays_removed_through_a_rolling_restart(tmp_path):
+    world = Shards()
+    for node in (ME, E):
+        (tmp_path / node).write_text("")
+        start_with_acl_file(world, node, tmp_path / node)
+    for node in (ME, E):
+        run(world.nodes[node], "ACL", "SETUSER", "temporary", "on", ">t")
+        run(world.nodes[node], "ACL", "SAVE")
+    for node in (ME, E):
+        (tmp_path / node).write_text("")
+        os.utime(tmp_path / node, (0, 0))
+    for node in (ME, E):
+        start_with_acl_file(world, node, tmp_path / node)
+        assert world.nodes[node].node.users.get("temporary") is None
+
+
+def test_user_that_may_replicate_can_repair_a_minority_if_the_default_user_is_off():
+    world = start_cluster()
+    world.kill(*PORTS)
     world.start_again(E)
-    start_with_file(E)
-    world.advance(500)
-    assert (world.nodes[E].node.users.get("app") is not None) == is_edited_later
+    keep_logins(world, E)
+    run(world.nodes[E], "ACL", "SETUSER", "ops", "+@all")
+    assert world.pipeline(E, "AUTH ops ops")[0].startswith("-CLUSTERDOWN")
+    run(world.nodes[E], "ACL", "SETUSER", "default", "off")
+    refusal, reply = world.pipeline(E, "AUTH app app", "AUTH ops ops")
+    assert refusal.startswith("-CLUSTERDOWN") and reply == b"OK"
 
 
 def test_certificate_of_an_unconfirmed_user_gets_an_error_and_its_connection_is_closed():
