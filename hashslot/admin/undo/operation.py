@@ -6,6 +6,7 @@ was can have come just before that. The undo has ended when the two replays agre
 """
 
 import asyncio
+import gc
 import tempfile
 import time
 from collections import Counter, defaultdict
@@ -37,12 +38,13 @@ from hashslot.cluster.slots import key_slot, slots_to_ranges
 from hashslot.formats.printing import echo
 from hashslot.formats.quantities import format_count
 from hashslot.node.aof.retained_files import read_roles
-from hashslot.node.persistence.raw_values import list_records
 from hashslot.node.persistence.records import RawKeyTable
 from hashslot.node.text.terminal import format_arguments
 
 _SAMPLES, _CONFLICTS_SHOWN, _SLOTS_PER_PIPELINE = 5, 20, 256
 _RETRY_S = 0.01
+_GC_THRESHOLD = 1_000_000
+"""A flush leaves several objects per key, which the garbage collector would otherwise visit again and again."""
 
 
 class Undo(ExitStack):
@@ -59,6 +61,8 @@ class Undo(ExitStack):
         self._live_states: dict[bytes, DumpedKey] = {}
         """The cluster's own encodings of actual states."""
         self._replaced: set[bytes] = set()
+        self.callback(gc.set_threshold, *gc.get_threshold())
+        gc.set_threshold(_GC_THRESHOLD)
 
     def plan(self, *, lists_all: bool) -> bool:
         """Replay, and print what would change, with all conflicts if it `lists_all`. Return whether work remains."""
@@ -103,18 +107,18 @@ class Undo(ExitStack):
         return bool(self._pending or self._unlogged)
 
     def _find_scope(self) -> tuple[int, UndoScope]:
-        """Return the second from which to replay, and the scope. A flush or an earlier undo needs another reading."""
-        start_s, flushed = self._selection.since_s, frozenset[int]()
+        """Return the second from which to replay, and the scope. An earlier undo may need another reading."""
+        start_s = self._selection.since_s
         earliest_s = ClusterPast(self._directories).find_earliest_s() or start_s
         while True:
             with (
                 show_progress("Reading the writes", None) as advance,
                 WriteLog(self._directories, start_s, self._selection.slots, advance) as log,
             ):
-                scope = UndoScope(self._selection, log.read(), flushed, earliest_s)
-            if scope.find_start_s() >= start_s and scope.flushed_slots <= flushed:
+                scope = UndoScope(self._selection, log.read(), earliest_s)
+            if scope.find_start_s() >= start_s:
                 return start_s, scope
-            start_s, flushed = min(start_s, scope.find_start_s()), scope.flushed_slots
+            start_s = scope.find_start_s()
 
     def _print_selected(self, scope: UndoScope) -> None:
         """Print the numbers of selected writes. Raises: AdminError if they split transactions, without permission."""
@@ -136,6 +140,7 @@ class Undo(ExitStack):
         """Give both replays the keys of `scope` as they were at `start_s`, from the shards that had `slots` then."""
         shards = [each for each in list_past_shards(self._directories, start_s) if each.slots & slots]
         source = replay_shards([replace(each, slots=each.slots & slots) for each in shards], start_s, scratch)
+        actual, wanted = self._replay.actual, self._replay.wanted
         matches_key, flushed = self._selection.matches_key, scope.flushed_slots
         with show_progress("Reading the keys", source.size * (2 if flushed else 1)) as advance:
             for batch in source.read_all(advance) if flushed else ():
@@ -143,12 +148,13 @@ class Undo(ExitStack):
                 scope.add_keys(key for key in keys if key_slot(key) in flushed and matches_key(key))
             for each in (each for batch in source.read_all(advance) for each in batch):
                 if isinstance(each, RawKeyTable):
-                    records = list_records(each.select([row for row, key in enumerate(each.keys) if key in scope.keys]))
-                else:
-                    records = [each] if each.key in scope.keys else []
-                for record in records:
-                    self._replay.actual.load(record)
-                    self._replay.wanted.load(record)
+                    for key, payload, expiry_ms in zip(each.keys, each.payloads, each.expiry_times_ms, strict=True):
+                        if key in scope.keys:
+                            actual.store(key, state := DumpedKey(payload, expiry_ms))
+                            wanted.store(key, state)
+                elif each.key in scope.keys:
+                    actual.load(each)
+                    wanted.load(each)
 
     def _catch_up(self) -> None:
         """Replay the new writes in the log, and bring the pending keys and the conflicts up to date."""
@@ -193,12 +199,12 @@ class Undo(ExitStack):
 
     def _replace_pending(self) -> bool:
         """Try once to replace the pending keys, and to log the others. Return whether that has succeeded for any."""
-        by_slot: defaultdict[int, defaultdict[bytes, set[bytes]]] = defaultdict(lambda: defaultdict(set))
+        by_slot: defaultdict[int, list[bytes]] = defaultdict(list)
         for key in self._pending | self._unlogged:
-            by_slot[key_slot(key)][self._replay.groups.get(key)[0]].add(key)
+            by_slot[key_slot(key)].append(key)
         marker, has_replaced = msgspec.msgpack.encode(self._selection), False
         for slots in batched(by_slot, _SLOTS_PER_PIPELINE, strict=False):
-            groups = [(slot, list(map(self._build_group, by_slot[slot].values()))) for slot in slots]
+            groups = [(slot, self._build_groups(by_slot[slot])) for slot in slots]
             replaced, found = replace_groups(self._primaries, groups, marker)
             self._replaced.update(self._pending.intersection(replaced))
             self._pending.difference_update(replaced)
@@ -211,14 +217,18 @@ class Undo(ExitStack):
                     self._pending.discard(key)
         return has_replaced
 
-    def _build_group(self, keys: set[bytes]) -> Group:
-        """Return the replacements of `keys`."""
-        actual, wanted = self._replay.actual, self._replay.wanted
-        changes = [
-            Replacement(key, self._live_states.get(key) or actual.read(key), wanted.read(key))
-            for key in keys & self._pending
-        ]
-        return changes + list(map(Replacement, keys - self._pending))
+    def _build_groups(self, keys: list[bytes]) -> list[Group]:
+        """Return the replacements of `keys`, which are in one slot."""
+        replay, groups = self._replay, defaultdict[bytes, Group](list)
+        for key in keys:
+            if key in self._pending:
+                replacement = Replacement(
+                    key, self._live_states.get(key) or replay.actual.read(key), replay.wanted.read(key)
+                )
+            else:
+                replacement = Replacement(key)
+            groups[replay.groups.get(key)[0]].append(replacement)
+        return list(groups.values())
 
 
 def _print_conflicts(reasons: Mapping[bytes, str], *, lists_all: bool) -> None:

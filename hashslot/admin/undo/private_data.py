@@ -8,7 +8,13 @@ from typing import Any, NamedTuple
 
 from hashslot.admin.backup.comparison import iter_digests
 from hashslot.admin.backup.replay import create_private_node
-from hashslot.admin.restoring.payloads import FIELD_EXPIRY_TAGS, decode_value, list_piece_requests, list_rebuild_requests
+from hashslot.admin.restoring.payloads import (
+    FIELD_EXPIRY_TAGS,
+    decode_value,
+    list_piece_requests,
+    list_rebuild_requests,
+    read_module_name,
+)
 from hashslot.node.persistence.payload import unwrap_encoded_value, wrap_encoded_value
 from hashslot.node.persistence.raw_values import RawValue
 from hashslot.node.persistence.records import KeyRecord
@@ -22,6 +28,7 @@ from hashslot.node.types.streams.ids import format_id
 from hashslot.node.types.streams.stream import Stream
 
 _DESCRIPTION_LENGTH = 50
+_TIME_SERIES = "TSDB-TYPE"
 _ARGUMENTS_PER_ELEMENT = {b"HSET": 2, b"ZADD": 2, b"SADD": 1, b"RPUSH": 1, b"SET": 1}
 
 
@@ -33,15 +40,12 @@ class DumpedKey(NamedTuple):
 
     def is_equivalent(self, other: DumpedKey) -> bool:
         """Return whether a client would now find the same in both states, however they are encoded."""
-        if (self._is_lasting and not other.payload) or (other._is_lasting and not self.payload):
-            return False
-        now_ms = time.time_ns() // 1_000_000
-        return self == other or self._compute_digest(now_ms) == other._compute_digest(now_ms)
-
-    @property
-    def _is_lasting(self) -> bool:
-        """Whether the key exists, and cannot have expired."""
-        return bool(self.payload) and not self.expiry_ms and self.payload[0] not in FIELD_EXPIRY_TAGS
+        if self == other:
+            return True
+        now_ms, (payload, expiry_ms) = time.time_ns() // 1_000_000, self if self.payload else other
+        if not (self.payload and other.payload) and payload[0] not in FIELD_EXPIRY_TAGS:
+            return 0 < expiry_ms <= now_ms
+        return self._compute_digest(now_ms) == other._compute_digest(now_ms)
 
     def _compute_digest(self, now_ms: int) -> object:
         """Return a value that stands for the state, or None if the key does not exist at `now_ms`."""
@@ -79,8 +83,14 @@ class DumpedKey(NamedTuple):
         return elements
 
 
+MISSING = DumpedKey(b"", 0)
+
+
 class PrivateData:
-    """The keys of a node in this process. Nothing expires in it unless a command deletes it."""
+    """The keys of a node in this process. Nothing expires in it unless a command deletes it.
+
+    A key is decoded only when a request names it. Most keys of a flush are only passed on.
+    """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         """Create the node. It needs an open `loop`, which must not run."""
@@ -88,9 +98,12 @@ class PrivateData:
         self._client = self._node.new_client()
         self._client.mark_as_primary()
         self._peek = self._client.database.data.peek
+        self._dumped: dict[bytes, DumpedKey] = {}
+        """The keys that are not in the node yet."""
 
     def run(self, args: Args) -> Any:
         """Run the request `args`, and return its reply or its `CommandError`."""
+        self._decode(args)
         executor = self._node.executor
         try:
             command = self._node.commands.resolve(args)
@@ -101,6 +114,7 @@ class PrivateData:
 
     def run_at(self, args: Args, time_ms: int) -> bool:
         """Run the request `args` as if it were the Unix time `time_ms`, and return whether it has changed data."""
+        self._decode(args)  # Later, that would count as a change.
         context, saver = self._node.context, self._node.rdb_saver
         now_ms, context.now_ms, changes = context.now_ms, time_ms, saver.unsaved_changes
         self.run(args)
@@ -111,30 +125,48 @@ class PrivateData:
         """Return a `reply` of `run` in RESP."""
         return self._client.encode(reply)
 
+    def store(self, key: bytes, state: DumpedKey) -> None:
+        """Give `key` the `state`."""
+        if self._dumped.pop(key, None) is None and self._peek(key)[0] is not None:
+            self.run([b"DEL", key])
+        if payload := state.payload:
+            self._dumped[key] = state
+            if payload[0] in FIELD_EXPIRY_TAGS or read_module_name(payload) == _TIME_SERIES:
+                self._decode([key])  # These are inspected, and written, without a request that names them.
+
+    def _decode(self, args: Args) -> None:
+        """Move the keys among `args` from `_dumped` to the node."""
+        for key in args:
+            if state := self._dumped.pop(key, None):
+                self.run([b"RESTORE", key, b"%d" % state.expiry_ms, state.payload, b"ABSTTL"])
+
     def load(self, record: KeyRecord) -> None:
         """Store a key of an RDB file, or add a piece of it."""
         value, key = record.value, record.key
         assert isinstance(value, RawValue)
         if value.is_first and value.is_last:
-            requests = [[b"RESTORE", key, b"0", wrap_encoded_value(value.encoded)]]
-        else:
-            requests = list_piece_requests(key, value.encoded)
-        if record.expire_ms is not None:
-            requests.append([b"PEXPIREAT", key, b"%d" % record.expire_ms])
-        for request in requests:
+            self.store(key, DumpedKey(wrap_encoded_value(value.encoded), record.expire_ms or 0))
+            return
+        for request in list_piece_requests(key, value.encoded):
             self.run(request)
+        if record.expire_ms is not None:
+            self.run([b"PEXPIREAT", key, b"%d" % record.expire_ms])
 
     def has(self, key: bytes) -> bool:
         """Return whether `key` exists."""
-        return self._peek(key)[0] is not None
+        return key in self._dumped or self._peek(key)[0] is not None
 
     def read(self, key: bytes) -> DumpedKey:
         """Return the state of `key`."""
+        if state := self._dumped.get(key):
+            return state
         value, expiry_ms, _ = self._peek(key)
-        return DumpedKey(b"", 0) if value is None else DumpedKey(bytes(self.run([b"DUMP", key])), expiry_ms or 0)
+        return MISSING if value is None else DumpedKey(bytes(self.run([b"DUMP", key])), expiry_ms or 0)
 
     def list_expiring(self, key: bytes, before_ms: int) -> dict[bytes | None, int]:
         """Return the expiry times before `before_ms` of the fields of `key`, and under None that of the key itself."""
+        if state := self._dumped.get(key):
+            return {None: state.expiry_ms} if 0 < state.expiry_ms < before_ms else {}
         value, expiry_ms, _ = self._peek(key)
         times: dict[bytes | None, int] = {None: expiry_ms} if expiry_ms is not None and expiry_ms < before_ms else {}
         if type(value) is Hash and value.expiries and (value.expiries.find_next_expiry_ms() or before_ms) < before_ms:

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from hashslot.admin.remote.connection import AdminConnection, CommandArg, ErrorReply
 from hashslot.admin.remote.primaries import TRANSIENT_ERRORS, Primaries
 from hashslot.admin.restoring.payloads import build_refusal, build_slot_key
-from hashslot.admin.undo.private_data import DumpedKey
+from hashslot.admin.undo.private_data import MISSING, DumpedKey
 
 _SCRIPT = """
 local differing, is_blocked, is_marked = {}, {}, false
@@ -54,8 +54,8 @@ class Replacement(NamedTuple):
     """A key with the state that it must have, and its new one. Without a change, it is only named in the AOF."""
 
     key: bytes
-    expected: DumpedKey = DumpedKey(b"", 0)
-    wanted: DumpedKey = DumpedKey(b"", 0)
+    expected: DumpedKey = MISSING
+    wanted: DumpedKey = MISSING
 
 
 Group = list[Replacement]
@@ -78,7 +78,8 @@ def replace_groups(
         for (_, part), reply in zip(own_calls, replies, strict=False):
             if not isinstance(reply, ErrorReply):
                 found.update({key: DumpedKey(payload, expiry_ms) for key, payload, expiry_ms in reply})
-                replaced += [each.key for group in part if not any(each.key in found for each in group) for each in group]
+                done = [group for group in part if not any(each.key in found for each in group)] if reply else part
+                replaced += [each.key for group in done for each in group]
             elif reply.text.startswith(TRANSIENT_ERRORS):
                 is_outdated = True
             else:
@@ -94,7 +95,8 @@ def _split(groups: Sequence[Group]) -> Iterator[list[Group]]:
     part, size = [], 0
     for group in groups:
         part.append(group)
-        size += sum(_BYTES_PER_KEY + len(each.expected.payload) + len(each.wanted.payload) for each in group)
+        for each in group:
+            size += _BYTES_PER_KEY + len(each.expected.payload) + len(each.wanted.payload)
         if size > _SCRIPT_BYTES or group is groups[-1]:
             yield part
             part, size = [], 0

@@ -9,7 +9,7 @@ reached when it was interrupted.
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import cache
 
 import msgspec
@@ -38,7 +38,10 @@ class KeyGroups:
 
     def expand(self, keys: Iterable[bytes]) -> set[bytes]:
         """Return the members of the groups of `keys`."""
-        return {member for first in {self.get(key)[0] for key in keys} for member in self.get(first)}
+        members = set(keys)
+        firsts = {self._groups[key][0] for key in self._groups.keys() & members}
+        members.update(*map(self.get, firsts))
+        return members
 
 
 @cache
@@ -60,13 +63,8 @@ class UndoScope:
         keys: Those to replay, after `add_keys`.
     """
 
-    def __init__(
-        self, selection: WriteSelection, transactions: Iterable[LoggedTransaction], flushed: frozenset[int], earliest_s: int
-    ) -> None:
-        """Read `transactions`. If slots are known to be `flushed`, the keys that writes have created are collected too.
-
-        The files reach back to `earliest_s`.
-        """
+    def __init__(self, selection: WriteSelection, transactions: Iterable[LoggedTransaction], earliest_s: int) -> None:
+        """Read `transactions`, from files that reach back to `earliest_s`."""
         self.selection = selection
         self.counts: Counter[str] = Counter()
         self.split_count = 0
@@ -78,6 +76,7 @@ class UndoScope:
         """The first and the last second in which each earlier undo has written."""
         self._undos_by_key: defaultdict[bytes, list[tuple[int, WriteSelection]]] = defaultdict(list)
         """The second and the selection of each of their writes."""
+        written: set[bytes] = set()
         for transaction in transactions:
             is_in_time = transaction.second < selection.until_s
             if is_in_time and any(flags := selection.select(transaction)):
@@ -90,8 +89,10 @@ class UndoScope:
             for write in transaction.writes:
                 if write.sources or len(write.keys) > 1:
                     self._dependencies.link([*write.keys, *write.sources])
-                if flushed and is_in_time:
-                    self._selected_keys.update(filter(selection.matches_key, write.keys))
+                if is_in_time:
+                    written.update(write.keys)
+        if self.flushed_slots:  # A flush has also hit the keys that were created since the first second.
+            self._selected_keys.update(filter(selection.matches_key, written))
         self.keys: set[bytes] = set()
         self._undos = dict(sorted(self._undos.items(), key=lambda item: item[1][1], reverse=True))
         self.add_keys(self._selected_keys)
@@ -137,15 +138,16 @@ class UndoScope:
         )
         return self._undos[self.selection][0] if is_continued else now_s
 
-    def find_omitted(self, transaction: LoggedTransaction, missed: Container[bytes]) -> list[bool]:
+    def find_omitted(self, transaction: LoggedTransaction, exists: Callable[[bytes], bool]) -> list[bool]:
         """Return for each write of `transaction` whether this undo or an earlier one takes it back.
 
-        A flush has `missed` the keys that did not exist then. An undo of it could not log those, and counts all the same.
+        A flush misses a key unless that `exists`. An undo of the flush could not log such a key, and counts all the same.
         """
         if not self._undos:
             return self.selection.select(transaction)
         select = cache(lambda selection: selection.select(transaction))
-        holding = (self._list_holding(write.keys[0], counts_all=write.keys[0] in missed) for write in transaction.writes)
+        keys, is_flush = (write.keys[0] for write in transaction.writes), bool(transaction.flushed_slots)
+        holding = (self._list_holding(key, counts_all=is_flush and not exists(key)) for key in keys)
         return [any(select(each)[index] for each in own) for index, own in enumerate(holding)]
 
     def knows(self, transaction: LoggedTransaction) -> bool:

@@ -7,9 +7,9 @@ so what a client would have done with other data is unknown. A key is a conflict
 import re
 from typing import Any
 
-from hashslot.admin.undo.private_data import DumpedKey, PrivateData
+from hashslot.admin.undo.private_data import MISSING, DumpedKey, PrivateData
 from hashslot.admin.undo.scope import KeyGroups, UndoScope
-from hashslot.admin.undo.write_log import MOVE, UNDO, LoggedTransaction, Write
+from hashslot.admin.undo.write_log import FLUSHES, MOVE, UNDO, LoggedTransaction, Write
 from hashslot.cluster.slots import key_slot
 from hashslot.formats.command_table import get_command_table
 from hashslot.node.aof.noop_log import NoopRecord
@@ -54,18 +54,17 @@ class TwinReplay:
 
     def apply(self, transaction: LoggedTransaction) -> None:
         """Replay the writes of `transaction` that concern the keys."""
-        keys, missed = self.scope.keys, set[bytes]()
+        keys = self.scope.keys
         if slots := transaction.flushed_slots:
             name = transaction.writes[0].name
             transaction.writes = [Write(name, [b"DEL", key], [key]) for key in keys if key_slot(key) in slots]
-            missed = {key for key in keys if not self.actual.has(key)}
         for write in transaction.writes:
             if not keys.isdisjoint(write.keys):
                 break
         else:
             return
         omitted_keys: list[bytes] = []
-        for write, is_omitted in zip(transaction.writes, self.scope.find_omitted(transaction, missed), strict=True):
+        for write, is_omitted in zip(transaction.writes, self.scope.find_omitted(transaction, self.actual.has), strict=True):
             if keys.issuperset(write.keys) and keys.issuperset(write.sources):
                 if write.noop is None:
                     self._apply_write(transaction, write, is_omitted)
@@ -86,6 +85,12 @@ class TwinReplay:
     def _apply_write(self, transaction: LoggedTransaction, write: Write, is_omitted: bool) -> None:
         """Run `write` on the actual data, and on the wanted data unless it `is_omitted` or is no client's."""
         key, end_ms = write.keys[0], 1000 * (transaction.second + 1)
+        if is_omitted and write.name in FLUSHES:
+            self._store_actual(key, MISSING)
+            return
+        if write.name == UNDO and write.args[0] == b"RESTORE" and self.scope.knows(transaction):
+            self._store_actual(key, DumpedKey(write.args[3], int(write.args[2])))
+            return
         self.touched.update(write.keys)
         if expired := self._list_expired(write, end_ms):
             self._alike.discard(key)
@@ -115,6 +120,13 @@ class TwinReplay:
         if affected or (not is_replayed and write.name != MOVE):
             self.affected.update(write.keys)
             self.groups.link([*write.keys, *affected] if is_replayed else write.keys)
+
+    def _store_actual(self, key: bytes, state: DumpedKey) -> None:
+        """Give the actual `key` a `state`, and leave the wanted one alone. This decodes no value, so it is quick."""
+        self.actual.store(key, state)
+        self.touched.add(key)
+        self.affected.add(key)
+        self._alike.discard(key)
 
     def _apply_noop(self, write: Write, record: NoopRecord, is_omitted: bool) -> None:
         """Run `write`, which has not changed the actual data, on the wanted data unless it `is_omitted`."""

@@ -42,7 +42,7 @@ from hashslot.node.protocol.registry import Args, Flag
 UNDO, MOVE = "UNDO", "MIGRATE"
 """The names of the writes that an undo and a key-by-key migration have made."""
 
-_FLUSHES = ("FLUSHALL", "FLUSHDB")
+FLUSHES = ("FLUSHALL", "FLUSHDB")
 _ARGUMENTS_PER_KEY = {"DEL": 1, "UNLINK": 1, "MSET": 2, "JSON.MSET": 3, "TS.MADD": 3}
 """The commands that treat each key by itself, and so count as one write for each."""
 _LOGGED_NAMES = {
@@ -359,7 +359,7 @@ def _parse_transactions(second: int, offset: int, writes: list[Write], slots: fr
     for write in writes:
         if parts[-1].undo and write.name == "RPUSH":  # It names a key that has needed no change.
             write.args, write.keys = [b"EXISTS", write.args[2]], [write.args[2]]
-        if write.name in _FLUSHES:
+        if write.name in FLUSHES:
             parts += LoggedTransaction(second, offset, [write], slots), LoggedTransaction(second, offset, [])
         elif write.keys[0].startswith(SLOT_KEY_PREFIX):
             parts[-1].undo = write.args[2] if write.name == "SET" else parts[-1].undo
@@ -372,7 +372,7 @@ def _parse_transactions(second: int, offset: int, writes: list[Write], slots: fr
 def _list_writes(args: Args) -> list[Write]:
     """Return the writes of the logged request `args`. There are none unless it changes keys."""
     name, key_index = _find_only_key(args[0])
-    if key_index or name in _FLUSHES:
+    if key_index or name in FLUSHES:
         return [Write(name, args, [args[key_index]] if key_index else [])]
     if step := _ARGUMENTS_PER_KEY.get(name):
         return [Write(name, [args[0], *args[at : at + step]], [args[at]]) for at in range(1, len(args), step)]
