@@ -94,11 +94,12 @@ class AofRetention:
         return self._lost_ms > 0 and age_ms < 1000 * self._core.config.aof_retention
 
     def tick(self, monotonic_ms: int) -> None:
-        """Record the time, and start to delete the files that are no longer retained."""
+        """Record the time, and start to fsync the no-ops and to delete the files that are no longer retained."""
         self._roles.record_time()
         if not self._roles.is_recording or self._is_pruning or monotonic_ms < self._next_prune_ms:
             return
         self._next_prune_ms = monotonic_ms + _PRUNE_INTERVAL_MS
+        self._roles.sync_noops()
         with suppress(OSError):
             inputs = self._describe_inputs()
             if inputs != self._pruned_inputs or self._must_delete(monotonic_ms):

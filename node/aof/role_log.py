@@ -9,6 +9,7 @@ import os
 import threading
 from collections.abc import Callable, Container
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -95,6 +96,11 @@ class RoleLog:
                 self._append(now_ms, follows_step=True)
         if self._tail and not self._is_tail_written and not self._lock.locked():  # `drop_records` may take a while.
             self._write_tail()
+
+    def sync_noops(self) -> None:
+        """Start to fsync the no-ops that have been recorded since the last call."""
+        for path in self.noops.take_unsynced():
+            self._core.io.run_in_thread(partial(_sync_with_directories, path), lambda: None)
 
     def _read_clock(self) -> tuple[int, int]:
         """Return the Unix time in ms, and by how much the clock has stepped since the last call, or 0."""

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from hashslot.node.aof import retention
+from hashslot.node.aof import retention, role_log
 from hashslot.node.aof.retained_files import read_roles
 from tests.support.fakes.machines import ME
 from tests.support.simulated.sync_shards import KEY, SyncShards
@@ -41,3 +41,12 @@ def test_noops_alone_start_a_rewrite_so_that_their_file_can_be_deleted(monkeypat
         shards.pipeline(ME, f"DELIFEQ {KEY} other{number}")
     shards.advance(3000)
     assert shards.nodes[ME].node.aof.rewrites > 0
+
+
+def test_noops_are_fsynced_once_without_a_later_write(monkeypatch):
+    shards = SyncShards(monkeypatch)
+    shards.advance(3000)
+    monkeypatch.setattr(role_log, "sync_path", sync_path := Mock())
+    shards.pipeline(ME, f"DELIFEQ {KEY} other")
+    shards.advance(10_000)
+    assert [call.args[0].suffix for call in sync_path.call_args_list] == [".noops"]
