@@ -149,7 +149,7 @@ class Executor:
                     try:
                         reply = call_handler(context, command, args)
                         if noops.is_open and command.reveals is Reveals.WRITE and not (context.dirty or context.effects):
-                            self._record_noop(command, args)
+                            self.record_noop(command, args)
                         if context.effects is not None or (context.dirty and (replication.is_feeding or ready)):
                             self.finish_write(args)
                         if reply.__class__ is Deferred:  # A long read continues in slices.
@@ -530,12 +530,12 @@ class Executor:
         else:
             self.record_call(client, command, args, ns)
         if self._noops.is_open and not (context.dirty or context.effects):
-            self._record_noop(command, args)
+            self.record_noop(command, args)
         if context.dirty or context.effects is not None:
             self.finish_write(args)
         return reply
 
-    def _record_noop(self, command: Command, args: Args) -> None:
+    def record_noop(self, command: Command, args: Args) -> None:
         """Record that the request `args` has changed nothing, if it is a write."""
         propagator = self._node.propagator
         if self._noops.add(command, args, propagator.group_size) and not propagator.is_grouping:

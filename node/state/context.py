@@ -553,6 +553,12 @@ class Context(shared_fields.ContextFields):
         else:
             self.effects.append(args)
 
+    def record_skipped(self, args: Args) -> None:
+        """Record `args` as a no-op, for `undo`. It is the part of the request that has changed nothing."""
+        if self._node.aof.roles.noops.is_open:
+            node = self.node
+            node.executor.record_noop(node.commands.resolve(args), args)
+
     def take_effects(self) -> list[Args] | None:
         """Return and forget the commands given to `propagate`, or return None if the request is propagated as sent."""
         effects, self.effects = self.effects, None

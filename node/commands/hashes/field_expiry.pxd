@@ -24,6 +24,7 @@ cdef int64_t _parse_expiry_ms(bytes text, int64_t unit_ms, int64_t base_ms, comm
 cdef _expire_fields(Context ctx, bytes key, Hash hash_value, list fields, int64_t expires_at_ms)
 cdef _persist_fields(Context ctx, bytes key, Hash hash_value, list fields)
 cdef _delete_fields(Context ctx, bytes key, Hash hash_value, list fields)
+cdef _record_skipped(Context ctx, list request, list fields, list changed)
 cdef _execute_expire(Context ctx, list args, command, int64_t unit_ms, bint relative)
 cdef _report_ttls(Context ctx, list args, int64_t unit_ms, int64_t base_ms)
 cdef list _remove_repeats(list fields)

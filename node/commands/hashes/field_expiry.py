@@ -212,6 +212,14 @@ def _delete_fields(ctx: Context, key: bytes, hash_value: Hash, fields: Args) -> 
         ctx.notify("del", key)
 
 
+def _record_skipped(ctx: Context, request: Args, fields: Args, changed: Args) -> None:
+    """Record that `request`, which ends before FIELDS, has changed only some of `fields`."""
+    if 0 < len(changed) < len(fields):
+        done = set(changed)
+        if skipped := [field for field in fields if field not in done]:
+            ctx.record_skipped([*request, b"FIELDS", b"%d" % len(skipped), *skipped])
+
+
 def _is_condition_met(condition: bytes, current_ms: int | None, expires_at_ms: int) -> bool:
     """Return whether NX, XX, GT or LT allows replacing `current_ms` (None: no expiry) with `expires_at_ms`."""
     if condition == b"NX":
@@ -247,6 +255,9 @@ def _execute_expire(ctx: Context, args: Args, command: str, unit_ms: int, relati
             changed[field] = None
             replies.append(2 if is_past else 1)
     hash_value.is_hashtable(ctx.config)
+    if len(changed) < len(fields):
+        request = [b"HPEXPIREAT", key, b"%d" % expires_at_ms]
+        _record_skipped(ctx, [*request, condition] if condition else request, fields, list(changed))
     _expire_fields(ctx, key, hash_value, list(changed), expires_at_ms)
     return replies
 
@@ -322,6 +333,7 @@ def hpersist(ctx: Context, args: Args) -> Reply:
         else:
             persisted[field] = None
             replies.append(1)
+    _record_skipped(ctx, [b"HPERSIST", key], fields, list(persisted))
     _persist_fields(ctx, key, hash_value, list(persisted))
     return replies
 
@@ -437,9 +449,13 @@ def hgetex(ctx: Context, args: Args) -> Reply:
         ctx.hand_out()
     if options.expires_at_ms is not None:
         hash_value.is_hashtable(ctx.config)
+        if len(existing) < len(fields) and not deletes:
+            _record_skipped(ctx, [b"HPEXPIREAT", key, b"%d" % options.expires_at_ms], fields, existing)
         _expire_fields(ctx, key, hash_value, existing, options.expires_at_ms)
     elif options.expiry_option == b"PERSIST":
-        _persist_fields(ctx, key, hash_value, [field for field in existing if hash_value.get_expiry_ms(field) is not None])
+        expiring = [field for field in existing if hash_value.get_expiry_ms(field) is not None]
+        _record_skipped(ctx, [b"HPERSIST", key], fields, expiring)
+        _persist_fields(ctx, key, hash_value, expiring)
     return replies
 
 

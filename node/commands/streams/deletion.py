@@ -78,6 +78,11 @@ def _parse_policy_and_ids(args: Args, index: int) -> tuple[bytes, Args]:
     return policy, id_texts
 
 
+def _record_skipped(ctx: Context, request: Args, policy: bytes, skipped: Args) -> None:
+    """Record that `request`, which ends before its `policy`, has had no effect on the `skipped` IDs."""
+    ctx.record_skipped([*request, policy or b"KEEPREF", b"IDS", b"%d" % len(skipped), *skipped])
+
+
 def _record_and_propagate(ctx: Context, key: bytes, deleted: list[int], released: dict[bytes, list[int]]) -> None:
     """Finish XDELEX or XACKDEL: count its changes, send the "xdel" notification, and propagate XACK and XDEL.
 
@@ -129,6 +134,9 @@ def xdelex(ctx: Context, args: Args) -> Reply:
             deleted.append(entry_id)
         else:
             results.append(_NOT_FOUND)
+    if (deleted or released) and len(deleted) < len(id_texts):
+        kept = [text for text, result in zip(id_texts, results, strict=True) if result != _DELETED]
+        _record_skipped(ctx, args[:2], policy, kept)
     _record_and_propagate(ctx, args[1], deleted, released)
     return results
 
@@ -172,5 +180,8 @@ def xackdel(ctx: Context, args: Args) -> Reply:
         results.append(_DELETED)
         if stream.delete(entry_id):
             deleted.append(entry_id)
+    if released and _NOT_FOUND in results:
+        missing = [text for text, result in zip(id_texts, results, strict=True) if result == _NOT_FOUND]
+        _record_skipped(ctx, args[:3], policy, missing)
     _record_and_propagate(ctx, args[1], deleted, released)
     return results

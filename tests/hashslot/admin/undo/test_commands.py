@@ -103,6 +103,20 @@ def test_write_that_has_changed_nothing_only_because_of_the_damage_takes_effect(
     assert lists == [[b"d", b"c"], [b"fresh"], [b"j1", b"j2"]]
 
 
+@pytest.mark.parametrize("wrapper", ["{}", "MULTI; {}; EXEC"])
+def test_write_that_has_skipped_only_the_damaged_fields_or_entries_reaches_them(shard, wrapper):
+    shard.send("FLUSHALL; HSET {p}h a 1 b 1 c 1 d 1 e 1 f 1 g 1 h 1; HEXPIRE {p}h 900 FIELDS 4 e f g h")
+    shard.send("; ".join(f"XADD {{p}}s {number}-0 f v" for number in range(1, 6)))
+    shard.send("XGROUP CREATE {p}s g 0; XREADGROUP GROUP g c STREAMS {p}s >")
+    shard.damage("HDEL {p}h a c e g; XDEL {p}s 1-0; XACK {p}s g 3-0")
+    later = "HSET {p}h z 1; HEXPIRE {p}h 500 NX FIELDS 2 a b; HGETEX {p}h EX 500 FIELDS 2 c d; HPERSIST {p}h FIELDS 2 e f; "
+    later += "HGETEX {p}h PERSIST FIELDS 2 g h; XDELEX {p}s IDS 2 1-0 2-0; XACKDEL {p}s g IDS 2 3-0 4-0; HDEL {p}h z"
+    shard.send(wrapper.format(later))
+    assert "Conflict" not in shard.undo()
+    assert [min(ttl, 1) for ttl in shard.client.httl("{p}h", *"abcdefghz")] == [1] * 4 + [-1] * 4 + [-2]
+    assert [entry_id for entry_id, _ in shard.client.xrange("{p}s")] == [b"5-0"]
+
+
 @pytest.mark.parametrize("slow_call", ["", "redis.call('TIME')redis.call('DBSIZE')redis.call('SORT',KEYS[1],'ALPHA')"])
 @pytest.mark.parametrize("is_monitored", [False, True])
 def test_noop_keeps_its_place_and_its_script_in_a_pipeline(shard, slow_call, is_monitored):
