@@ -155,7 +155,14 @@ def find_periods(counts: Mapping[int, int]) -> list[Period]:
             periods.append(period)
             while len(periods) > 1 and (joined := _join(periods[-2], periods[-1], limit)):
                 periods[-2:] = [joined]
-    return [period for period in periods if period.writes]
+    return [_drop_idle_ends(period, counts) for period in periods if period.writes]
+
+
+def _drop_idle_ends(period: Period, counts: Mapping[int, int]) -> Period:
+    """Return `period` from its first to its last second that has writes in `counts`."""
+    seconds = range(period.since_s, period.until_s)
+    first_s, last_s = (next(filter(counts.__contains__, each)) for each in (seconds, reversed(seconds)))
+    return Period(first_s, last_s + 1, period.writes)
 
 
 def _join(first: Period, second: Period, limit: float) -> Period | None:

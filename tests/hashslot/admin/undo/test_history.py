@@ -24,3 +24,8 @@ def test_steady_writes_are_one_period_and_a_burst_is_one_of_its_own(rate):
         assert sum(period.writes for period in periods) == counts.total() and len(periods) == 3
         exact += (periods[1].since_s, periods[1].until_s) == (400, 412)
     assert exact >= 18
+
+
+def test_single_write_after_a_burst_has_its_own_second():
+    periods = find_periods({10: 500, 45: 1})
+    assert [(period.since_s, period.until_s) for period in periods] == [(10, 11), (45, 46)]
