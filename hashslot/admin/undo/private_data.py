@@ -152,6 +152,11 @@ class PrivateData:
         if record.expire_ms is not None:
             self.run([b"PEXPIREAT", key, b"%d" % record.expire_ms])
 
+    def get_value(self, key: bytes) -> object:
+        """Return the value of `key`, or None."""
+        self._decode([key])
+        return self._peek(key)[0]
+
     def has(self, key: bytes) -> bool:
         """Return whether `key` exists."""
         return key in self._dumped or self._peek(key)[0] is not None

@@ -9,6 +9,7 @@ from typing import Any
 
 from hashslot.admin.undo.private_data import MISSING, DumpedKey, PrivateData
 from hashslot.admin.undo.scope import KeyGroups, UndoScope
+from hashslot.admin.undo.stream_trims import TRIMS, run_trim
 from hashslot.admin.undo.write_log import FLUSHES, MOVE, UNDO, LoggedTransaction, Write
 from hashslot.cluster.slots import key_slot
 from hashslot.formats.command_table import get_command_table
@@ -108,12 +109,15 @@ class TwinReplay:
             self._add_conflict(write, f"a later {write.name} works by position, and may hit other elements")
         if is_replayed and (unreported := affected - self.overwritten):
             self.overwritten.update(self._list_overwritten(write, unreported))
-        reply = self.actual.run(write.args)
+        if write.name in TRIMS and affected:
+            reply, wanted_args = run_trim(self.actual, write.args)
+        else:
+            reply, wanted_args = self.actual.run(write.args), write.args
         if isinstance(reply, CommandError):
             self._add_conflict(write, f"the files lack some writes, so that {write.name} fails")
         elif write.name == UNDO and not self.scope.knows(transaction):
             self._add_conflict(write, "of another undo, which is under way or reaches back too far")
-        if is_replayed and not self._has_same_outcome(write, reply, self.wanted.run(write.args)):
+        if is_replayed and not self._has_same_outcome(write, reply, self.wanted.run(wanted_args)):
             self._add_conflict(write, f"a later {write.name} no longer applies")
         if not is_replayed or len(all_keys) > 1:
             self._alike.difference_update(write.keys)
@@ -141,7 +145,7 @@ class TwinReplay:
         before = list(map(self.wanted.read, write.keys)) if record.is_repeat else None
         if not self.wanted.run_at(write.args, record.time_ms):
             return
-        if write.name in _REFUSABLE:
+        if write.name in _REFUSABLE and len(write.args) > 2:  # DELEX may have no condition.
             self._add_conflict(write, f"a later {write.name} would have applied, but its client was told otherwise")
         elif write.name in _BY_POSITION and not self.actual.has(write.keys[0]):  # Its client may have taken a batch.
             self._add_conflict(write, f"a later {write.name} works by position, and may hit other elements")
@@ -155,9 +159,6 @@ class TwinReplay:
     def _may_hit_other_elements(self, write: Write) -> bool:
         """Return whether `write`, which is about to run, chooses elements by their position in values that differ."""
         name, args, key = write.name, write.args, write.keys[0]
-        if name in ("XADD", "XTRIM") and b"MAXLEN" in map(bytes.upper, args[2:7]):  # It is logged with the actual length.
-            lengths = [data.run([b"XLEN", key]) for data in (self.actual, self.wanted)]
-            return all(isinstance(each, int) for each in lengths) and lengths[1] > lengths[0]
         has_index = name.startswith("JSON.") and _INDEX_IN_PATH.search(b"".join(args[2:3]))
         return bool(name in _BY_POSITION or has_index) and self._has_other_value(key)
 

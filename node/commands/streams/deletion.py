@@ -19,6 +19,7 @@ from hashslot.node.protocol.registry import KEY_DELETE, Args, CommandGroup, Flag
 from hashslot.node.protocol.resp import Reply
 from hashslot.node.state.context import Context
 from hashslot.node.types.streams.groups import ConsumerGroup
+from hashslot.node.types.streams.ids import format_id
 from hashslot.node.types.streams.stream import Stream
 
 group = CommandGroup("stream")
@@ -180,6 +181,8 @@ def xackdel(ctx: Context, args: Args) -> Reply:
         results.append(_DELETED)
         if stream.delete(entry_id):
             deleted.append(entry_id)
+        else:
+            ctx.record_skipped([b"XDEL", args[1], format_id(entry_id)])
     if released and _NOT_FOUND in results:
         missing = [text for text, result in zip(id_texts, results, strict=True) if result == _NOT_FOUND]
         _record_skipped(ctx, args[:3], policy, missing)

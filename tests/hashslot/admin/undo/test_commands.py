@@ -1,5 +1,6 @@
 """`history` and `undo` in the cases that the generated test (tests/system/restores) does not reach."""
 
+import itertools
 import json
 import re
 import shlex
@@ -259,7 +260,6 @@ def test_write_by_position_is_a_conflict_if_the_value_was_damaged(shard):
         "slots": ("RPUSH K a b", "LPUSH K bad", "LSET K 1 A"),
         "ranks": ("ZADD K 1 a 2 b", "ZADD K 0 bad", "ZREMRANGEBYRANK K 0 0"),
         "bytes": ("SET K ab", "APPEND K X", "APPEND K cd; SETRANGE K 3 C"),
-        "events": ("XADD K 1 a 1; XADD K 2 a 2", "DEL K", "XADD K MAXLEN ~ 100 3 a 3"),
         "cursor": ("ARINSERT K a", "ARINSERT K bad", "ARINSERT K b"),
     }
     for number, later in enumerate(("DEL K $[0]", "SET K $[1] 7", "ARRTRIM K $ 1 9", "ARRINSERT K $ 2 7", "ARRPOP K $ 0")):
@@ -275,6 +275,38 @@ def test_write_by_position_is_a_conflict_if_the_value_was_damaged(shard):
     output = shard.undo()
     assert list(map(shard.client.dump, cases)) == before and all(f"\n  '{key}'\n" in output for key in cases)
     assert (shard.client.ttl("ttl"), shard.client.lrange("ttl", 0, -1)) == (-1, [b"b"])
+
+
+def test_later_trim_of_a_damaged_stream_removes_only_what_its_client_has_asked_for(shard):
+    damages = ("DEL K", "XTRIM K MAXLEN 0", "XDEL K 1-1 2-1", "XDEL K 3-1 4-1 5-1", "XDEL K 3-1")
+    trims = [
+        (f"{strategy} {sign}{threshold}", sign != "~ ")
+        for strategy, thresholds in (("MAXLEN", (0, 2, 4, 100)), ("MINID", (1, 3, 5, 9)))
+        for threshold in thresholds
+        for sign in ("~ ", "")
+    ]
+    laters = [(form.format(trim), is_exact) for trim, is_exact in trims for form in ("XADD K {} 6-1 a 6", "XTRIM K {}")]
+    cases = {f"trim{number}": case for number, case in enumerate(itertools.product(damages, laters))}
+    shard.send("FLUSHALL; CONFIG SET stream-node-max-entries 2")
+    for key in cases:
+        shard.send("; ".join(f"XADD {name} {number}-1 a 1" for name in (key, f"exact-{key}") for number in range(1, 6)))
+    shard.damage("; ".join(damage.replace(" K", f" {key}") for key, (damage, _) in cases.items()))
+    for key, (_, (later, _)) in cases.items():
+        shard.send(later.replace(" K", f" {key}"))
+        shard.send(later.replace(" K", f" exact-{key}").replace("~ ", ""))
+    shard.send("CONFIG SET stream-node-max-entries 100")
+    assert "Conflict" not in shard.undo()
+    for key, (damage, (later, is_exact)) in cases.items():
+        found, exact = shard.client.xrange(key), shard.client.xrange(f"exact-{key}")
+        assert (found if is_exact else found[len(found) - len(exact) :]) == exact, (damage, later)
+
+
+def test_acknowledged_deletion_reaches_an_entry_that_was_wrongly_deleted(shard):
+    shard.send("XADD acked 1-1 a 1; XADD acked 2-1 a 2; XGROUP CREATE acked g 0; XREADGROUP GROUP g c STREAMS acked >")
+    shard.damage("XDEL acked 1-1")
+    shard.send("XACKDEL acked g IDS 2 1-1 2-1")
+    shard.undo()
+    assert shard.client.xlen("acked") == 0
 
 
 def test_part_of_a_script_is_undone_only_on_request(shard):
