@@ -1,7 +1,7 @@
 """Count the selected writes by kind and time, and print them. Performs I/O: files and the terminal.
 
-Each kind of write gets one row for each period in which its rate was steady. A burst is therefore a row of its own, whose
-first and last second are exact however long the whole time is.
+Each kind of write gets one row for each period in which its rate was steady. A burst is therefore a row of its own,
+however long the whole time is. The less it exceeds the usual rate, the less exact are its first and last second.
 """
 
 import math
@@ -186,8 +186,11 @@ def _print_rows(rows: Sequence[Row]) -> None:
 
 
 def _format_name(write: Write) -> str:
-    """Return the command of `write`, with a mark if it has changed nothing."""
-    return f"{write.name} (no-op)" if write.noop else write.name
+    """Return the command of `write`, with a mark if it has changed nothing. A no-op has its client's own arguments."""
+    if not write.noop:
+        return write.name
+    sent = write.args[0].decode().upper()
+    return f"{write.name} (no-op)" if sent == write.name else f"{write.name} (no-op {sent})"
 
 
 def _format_second(second: int) -> str:

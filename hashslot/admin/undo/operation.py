@@ -91,7 +91,7 @@ class Undo(ExitStack):
             _print_keys(overwritten, lists_all=lists_all)
         if revived := replay.revived - self._conflicts.keys():
             echo(f"No-ops: in {format_count(len(revived), 'key')}, a write has changed nothing only because of the damage.")
-            echo("It now takes effect. If it is bad too, add it to the selection:")
+            echo("It now takes effect. `history --match KEY` shows it. If it is bad too, add it to the selection:")
             _print_keys(revived, lists_all=lists_all)
         for path in sorted(self._log.missing_noops):
             echo(f"Warning: {path} is missing. A key that was deleted again in its time would come back.")

@@ -137,6 +137,7 @@ def test_noop_keeps_its_place_and_its_script_in_a_pipeline(shard, slow_call, is_
 def test_noop_is_selected_under_the_name_of_its_effect(shard):
     shard.send("SET twice 1")
     shard.damage("DEL twice; DEL twice; EXPIRE twice 99")
+    assert "PEXPIREAT (no-op EXPIRE)" in shard.history("--match", "twice")
     shard.undo("--command", "DEL,PEXPIREAT")
     assert shard.client.ttl("twice") == -1
 
