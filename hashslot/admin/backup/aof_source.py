@@ -82,6 +82,11 @@ def list_past_shards(aofs: Sequence[Path], time_s: int) -> list[ShardPast]:
     return ClusterPast(aofs).list_shards(time_s)
 
 
+def wait_for_earliest_s(aofs: Sequence[Path]) -> int | None:
+    """Return the first second that the files have, if any. Nodes that have just started need a moment to record one."""
+    return wait_until(lambda: ClusterPast(aofs).find_earliest_s(), _RECORD_DELAY_S)
+
+
 def replay_shards(shards: Sequence[ShardPast], until_s: int | None, scratch: Path) -> RestoreSource:
     """Return the data that the `shards` had before the second `until_s`, or have now. Raises: AdminError; OSError."""
     by_files, paths = {shard.files: shard for shard in shards}, {}

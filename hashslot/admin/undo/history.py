@@ -16,7 +16,8 @@ from msgspec import Struct
 from msgspec.structs import asdict, astuple, replace
 
 from hashslot.admin import display
-from hashslot.admin.backup.past import ClusterPast, format_time
+from hashslot.admin.backup.aof_source import wait_for_earliest_s
+from hashslot.admin.backup.past import format_time
 from hashslot.admin.byte_progress import show_progress
 from hashslot.admin.undo.write_log import LoggedTransaction, Write, WriteLog, find_recorded_aofs
 from hashslot.admin.undo.write_selection import WriteSelection
@@ -66,7 +67,7 @@ class Row(Period):
 def show_history(paths: Sequence[Path], selection: WriteSelection, *, lists: bool, as_json: bool) -> None:
     """Print the writes of `selection` in the AOFs at `paths`, or with `lists` each of them. Raises: AdminError."""
     with find_recorded_aofs(paths) as directories:
-        since_s = max(selection.since_s, ClusterPast(directories).find_earliest_s() or 0)
+        since_s = max(selection.since_s, wait_for_earliest_s(directories) or 0)
         if since_s > selection.since_s:
             echo(f"The files reach back to {format_time(since_s)}.", err=True)
         with show_progress("Reading", None) as advance, WriteLog(directories, since_s, selection.slots, advance) as log:
