@@ -27,6 +27,10 @@ class NotConnectedError(NoReplyError):
     """The connection could not be opened, so the request was never sent."""
 
 
+class ConnectionClosedError(NoReplyError):
+    """The node has closed the connection instead of replying, as a primary does that has lost its majority."""
+
+
 class AsyncConnection:
     """A connection to one node, opened on first use. Concurrent callers take turns.
 
@@ -80,6 +84,8 @@ class AsyncConnection:
                     return await self._exchange(requests)
             except OSError as error:
                 self.close()
+                if error_class is NoReplyError and isinstance(error, ConnectionError):
+                    error_class = ConnectionClosedError
                 cause = explain_password_error(str(error)) or explain_tls_error(error) or str(error) or "no reply"
                 raise error_class(f"{self.address[0]}:{self.address[1]}: {cause}") from None
             except BaseException:

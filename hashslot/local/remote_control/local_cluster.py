@@ -6,12 +6,18 @@ Unlike in the test API, failures are not announced to the other nodes: they dete
 
 import asyncio
 from collections.abc import Mapping, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from hashslot.client.asynchronous import AsyncConnection, AsyncConnectionPool, NoReplyError, NotConnectedError
+from hashslot.client.asynchronous import (
+    AsyncConnection,
+    AsyncConnectionPool,
+    ConnectionClosedError,
+    NoReplyError,
+    NotConnectedError,
+)
 from hashslot.client.defaults import AUTH_VARIABLES
 from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import Address, NodeReplyError, parse_info_fields
@@ -241,7 +247,16 @@ class LocalCluster(NodeProcesses):
         return [f"{client} {format_command(*request)}" for request in missing]
 
     async def _send(self, node: str, address: Address, requests: Sequence[FaultRequest]) -> list[Any]:
-        """Send `requests` to `node`, and return the replies. A node that was started elsewhere gets the clients' login."""
+        """Send `requests` to `node`, and return the replies. A node that was started elsewhere gets the clients' login.
+
+        The requests set or read a state, so they are sent once more if the node closes the connection.
+        """
+        with suppress(ConnectionClosedError):
+            return await self._send_once(node, address, requests)
+        return await self._send_once(node, address, requests)
+
+    async def _send_once(self, node: str, address: Address, requests: Sequence[FaultRequest]) -> list[Any]:
+        """Do the work of `_send`. Raises: NoReplyError."""
         if self.find_node(node):
             return await self._connections.get_connection(address).execute_all(requests, REQUEST_TIMEOUT_S)
         with closing(AsyncConnection(address, self._access, is_admin=True)) as connection:
