@@ -67,7 +67,7 @@ class NoopLog:
         self._replication, self._context = replication, context
         self.is_open, self.written = False, 0
         self._path, self._descriptor = Path(), -1
-        self._unsynced: set[Path] = set()
+        self._unsynced: list[Path] = []
         self._requests: list[tuple[int, list[bytes]]] = []
         """The no-ops of the running request or transaction."""
         self._first_key, self._fingerprint = b"", 0
@@ -130,18 +130,22 @@ class NoopLog:
         self._last[self._first_key] = self._fingerprint, record.time_ms, record.is_repeat
         return True
 
-    def take_unsynced(self) -> set[Path]:
+    def take_unsynced(self) -> list[Path]:
         """Return the files that have got records since the last call."""
-        paths, self._unsynced = self._unsynced, set()
+        paths, self._unsynced = self._unsynced, []
         return paths
 
     def _write(self, data: bytes) -> None:
         """Append `data`. If that fails, delete the file, so that no reader takes it for complete."""
         self.written += len(data)
-        self._unsynced.add(self._path)
-        with suppress(OSError):
-            if os.write(self._descriptor, data) == len(data):
-                return
+        if not self._unsynced or self._unsynced[-1] is not self._path:
+            self._unsynced.append(self._path)
+        try:
+            is_written = os.write(self._descriptor, data) == len(data)
+        except OSError:
+            is_written = False
+        if is_written:
+            return
         log.warning("%s cannot be written. Until the next AOF rewrite, `undo` lacks the no-ops.", self._path)
         self.switch_file(None)
         with suppress(OSError):
