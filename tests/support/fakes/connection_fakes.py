@@ -87,6 +87,7 @@ class FakeExecutor(Executor):
         self._replication, self._flags = node.replication, NodeFlags()
         self._ticks_ns, self._command_log = int, SimpleNamespace(timing_batch_size=1)
         self._time_valid_until_ns = 1
+        self._noops = SimpleNamespace(is_open=False)
 
     def execute(self, client: Client, args: list[bytes]) -> Any:
         return cast(Any, self._node).execute(client, args)
