@@ -461,7 +461,7 @@ def test_swapped_data_files_are_reported_until_the_keys_are_restored(service):
     spare = first.rename(first.with_name("spare"))
     second.rename(first)
     spare.rename(second)
-    output = service.up(status=1)
+    output = service.up("--accept-data-loss", status=1)  # A node that has announced a higher offset would wait.
     assert "has discarded" in output and "is ready" not in output
     service.assert_degraded("has discarded")
     assert "has discarded" in service.up(status=2)
