@@ -27,7 +27,7 @@ _INDEX_IN_PATH = re.compile(rb"\[\s*[-:\d]")
 _CONDITIONAL = frozenset(("SETNX", "MSETNX", "MSETEX", "HSETNX", "RENAMENX", "COPY", "SMOVE", "LINSERT", "LPUSHX", "RPUSHX"))
 """These reply with a number below 1 if they do not apply. Others reply with a null or an error."""
 _REFUSABLE = _CONDITIONAL | {"SET", "HSETEX", "JSON.SET", "XADD", "DELEX", "DELIFEQ"}
-"""If one of these has changed nothing, its client has been told that its condition has failed."""
+"""If one of these has changed nothing, its reply has said that its condition has failed."""
 
 
 class TwinReplay:
@@ -146,7 +146,7 @@ class TwinReplay:
         if not self.wanted.run_at(write.args, record.time_ms):
             return
         if write.name in _REFUSABLE and len(write.args) > 2:  # DELEX may have no condition.
-            self._add_conflict(write, f"a later {write.name} would have applied, but its client was told otherwise")
+            self._add_conflict(write, f"a later {write.name} would have applied, but has replied otherwise")
         elif write.name in _BY_POSITION and not self.actual.has(write.keys[0]):  # Its client may have taken a batch.
             self._add_conflict(write, f"a later {write.name} works by position, and may hit other elements")
         elif before and before != list(map(self.wanted.read, write.keys)):

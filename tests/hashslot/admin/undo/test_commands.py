@@ -149,7 +149,7 @@ def test_noop_is_a_conflict_if_its_client_has_relied_on_it_or_its_repetitions_ma
         "SET cached new XX; LTRIM batch 100 -1; SET claimed me NX; SET held me NX; " + "; ".join(["LREM same 1 x"] * 5)
     )
     output = shard.undo()
-    assert "told otherwise:\n  'cached'\n  'claimed'\n" in output and "other elements:\n  'batch'\n" in output
+    assert "replied otherwise:\n  'cached'\n  'claimed'\n" in output and "other elements:\n  'batch'\n" in output
     assert "number of times:\n  'same'\n" in output and shard.client.get("held") == b"owner"
 
 
