@@ -12,7 +12,7 @@ Samples stay valid when slots move, as far as a slot's load does not depend on i
 
 import math
 from array import array
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from statistics import fmean, median
@@ -114,8 +114,12 @@ class LoadHistory:
         pooled = median([step for own in steps.values() if any(own) for step in own] or [0.0])
         return {node: max(pooled, median(own or [0.0])) / _MEDIAN_STEP for node, own in steps.items()}
 
-    def estimate_costs(self) -> list[float]:
-        """Return each slot's estimated share of the load, indexed by slot. The shares add up to 1, unless all are 0."""
+    def estimate_costs(self, sizes: Sequence[float] | None = None) -> list[float]:
+        """Return each slot's estimated share of the load, indexed by slot. The shares add up to 1, unless all are 0.
+
+        With `sizes`, the bytes or keys of each slot, a slot is shrunk only towards slots of a similar size. Without them,
+        empty slots get a part of the others' load, and a plan moves them in vain.
+        """
         count = len(self)
         if count < MIN_SAMPLES:
             return list(self._samples[-1])
@@ -129,7 +133,12 @@ class LoadHistory:
             costs.append(mean)
             noise.append((math.hypot(*values) ** 2 / count - mean**2) / (count - 1) if mean else 0.0)
         for owned in self._slots.values():
-            _shrink_to_mean([slot for slot in owned if costs[slot] < small], costs, noise)
+            by_size: defaultdict[int, list[int]] = defaultdict(list)
+            for slot in owned:
+                if costs[slot] < small:
+                    by_size[math.ceil(sizes[slot]).bit_length() if sizes else 0].append(slot)
+            for similar in by_size.values():
+                _shrink_to_mean(similar, costs, noise)
         total = sum(costs) or 1.0
         return [cost / total for cost in costs]
 
@@ -140,8 +149,6 @@ def _shrink_to_mean(slots: Sequence[int], costs: list[float], noise: Sequence[fl
     `noise` has the variance of each slot's measurement. The more of the variance between the slots it explains, the closer
     to the mean the costs end up.
     """
-    if not slots:
-        return
     mean = fmean(costs[slot] for slot in slots)
     variance = fmean((costs[slot] - mean) ** 2 for slot in slots)
     if variance:
