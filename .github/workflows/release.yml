@@ -24,10 +24,10 @@ jobs:
     name: The sdist and the pure Python wheel
     runs-on: ubuntu-latest
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v6
+      - uses: actions/setup-python@v7
         with:
           python-version-file: .python-version
       - run: python -m pip install --constraint .ci/constraints.txt uv
@@ -35,7 +35,7 @@ jobs:
       - name: Check that the tag names the version in node/base/version.py
         if: github.ref_type == 'tag'
         run: ls "dist/hashslot-${GITHUB_REF_NAME#v}.tar.gz"
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@v7
         with:
           name: dist-portable
           path: dist/hashslot-*
@@ -48,16 +48,16 @@ jobs:
         os: [ubuntu-latest, ubuntu-24.04-arm, macos-latest]
     runs-on: ${{ matrix.os }}
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v6
+      - uses: actions/setup-python@v7
         with:
           python-version-file: .python-version
       - run: python -m pip install --constraint .ci/constraints.txt cibuildwheel twine
       - run: python -m cibuildwheel --output-dir wheelhouse
       - run: python -m twine check --strict wheelhouse/*.whl
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@v7
         with:
           name: dist-${{ matrix.os }}
           path: wheelhouse/*.whl
@@ -72,10 +72,10 @@ jobs:
           - {os: ubuntu-24.04-arm, arch: arm64}
     runs-on: ${{ matrix.os }}
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v7
+      - uses: actions/download-artifact@v8
         with:
           name: dist-${{ matrix.os }}
           path: wheelhouse
@@ -90,7 +90,7 @@ jobs:
           docker run --detach --name server hashslot:server
           timeout 120 sh -c 'until docker exec server redis-cli ping | grep PONG; do sleep 1; done'
           docker save --output image.tar hashslot:latest hashslot:server
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@v7
         with:
           name: image-${{ matrix.arch }}
           path: image.tar
@@ -104,7 +104,7 @@ jobs:
     permissions:
       id-token: write  # Trusted publishing: PyPI accepts this job's identity, so no token is stored.
     steps:
-      - uses: actions/download-artifact@v7
+      - uses: actions/download-artifact@v8
         with:
           pattern: dist-*
           merge-multiple: true
@@ -118,7 +118,7 @@ jobs:
     permissions:
       packages: write
     steps:
-      - uses: actions/download-artifact@v7
+      - uses: actions/download-artifact@v8
         with:
           pattern: image-*
       - name: Push both architectures under each image's tags

@@ -31,10 +31,10 @@ jobs:
       # Require the native engine wherever it is supported.
       HASHSLOT_NATIVE: ${{ matrix.os == 'windows-latest' && '0' || '1' }}
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v6
+      - uses: actions/setup-python@v7
         with:
           python-version-file: .python-version
       - run: python -m pip install --constraint .ci/constraints.txt '.[pytest]'
@@ -49,7 +49,7 @@ jobs:
       HASHSLOT_NATIVE: "1"
     steps:
       - run: apk add bash build-base git
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: python -m pip install --constraint .ci/constraints.txt '.[pytest]'

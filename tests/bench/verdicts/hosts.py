@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-FRAMEWORKS = ("django==6.1.4", "fastapi==0.171.0", "httpx==0.29.0")
+FRAMEWORKS = ("django==6.1.4", "fastapi==0.172.0", "httpx==0.29.0")
 
 
 @dataclass(frozen=True)

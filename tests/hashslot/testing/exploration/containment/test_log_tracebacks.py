@@ -23,6 +23,6 @@ def test_log(redis_node, redis_node_proc):
 
 
 def test_tracebacks_are_plain_only_inside_a_block(run):
-    run.syspathinsert(next(ensure_python_environment(["structlog==25.4.0"]).parents[1].glob("lib/*/site-packages")))
+    run.syspathinsert(next(ensure_python_environment(["structlog==26.1.0"]).parents[1].glob("lib/*/site-packages")))
     run.makepyfile(TEST)
     run.runpytest_inprocess().assert_outcomes(passed=1)
