@@ -270,7 +270,7 @@ def node(arguments: tuple[str, ...]) -> None:
       hashslot node - < redis.conf                      a config file on standard input
       hashslot node --port 7000 --cluster-enabled yes   an empty cluster node, ready for CLUSTER MEET
 
-    FILE uses redis.conf syntax. The settings of Redis up to 8.8 and Valkey up to 9.1 are recognized.
+    FILE uses redis.conf syntax. The settings of Redis up to 8.12 and Valkey up to 9.2 are recognized.
     `hashslot node --help-settings` lists them and marks those that are ignored or rejected.
     """
     if arguments in (("--version",), ("-v",)):

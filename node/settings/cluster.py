@@ -3,7 +3,7 @@
 from hashslot.node.settings import checks
 from hashslot.node.settings.compound_types import PrimaryAddress
 from hashslot.node.settings.setting_types import Bool, Choice, IgnoredInt, Int, MemorySize, SignedMemorySize, Text
-from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN, LONG_MAX, ULLONG_MAX
+from hashslot.node.text.numbers import LLONG_MAX, LLONG_MIN, LONG_MAX, UINT_MAX, ULLONG_MAX
 
 MB = 1 << 20
 
@@ -37,6 +37,7 @@ class ClusterModeSettings:
     cluster_allow_replica_migration = Bool(True)
     cluster_migration_barrier = Int(1)
     cluster_replica_validity_factor = Int(10, "cluster-slave-validity-factor")
+    cluster_replica_priority = Int(0, high=UINT_MAX)
     cluster_replica_no_failover = Bool(False, "cluster-slave-no-failover")
     cluster_link_sendbuf_limit = MemorySize(0, high=ULLONG_MAX)
     cluster_blacklist_ttl = Int(60, low=LLONG_MIN, high=LLONG_MAX)
@@ -79,6 +80,8 @@ class ReplicationSettings:
     repl_diskless_sync_max_replicas = Int(0)
     repl_diskless_load = Choice("disabled", "disabled on-empty-db swapdb", also="flush-before-load flushdb")
     foreign_replicas_have_modules = Bool(False)
+    repl_compression = Choice("no", "no yes lz4 zstd")
+    repl_throttling_enabled = Bool(False)
     repl_mptcp = Bool(False, immutable=True)
     dual_channel_replication_enabled = Bool(False)
     repl_rdb_channel = Bool(False, hidden=True)

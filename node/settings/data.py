@@ -2,7 +2,7 @@
 
 from hashslot.node.settings import checks
 from hashslot.node.settings.compound_types import SaveSchedule
-from hashslot.node.settings.setting_types import Bool, Choice, Int, MemorySize, Text
+from hashslot.node.settings.setting_types import Bool, Choice, Int, MemoryOrPercent, MemorySize, Text
 from hashslot.node.text.numbers import INT_MAX, INT_MIN, LLONG_MAX, LONG_MAX, ULLONG_MAX
 
 MB = 1 << 20
@@ -18,6 +18,7 @@ class MemorySettings:
         "allkeys-lru allkeys-lfu allkeys-random allkeys-lrm noeviction",
     )
     maxmemory_queries = MemorySize(0)
+    maxmemory_scripts = MemoryOrPercent(0, low=-100)
     maxmemory_samples = Int(5, low=1, high=64)
     maxmemory_eviction_tenacity = Int(10, high=100)
     lfu_log_factor = Int(10)
@@ -38,6 +39,12 @@ class MemorySettings:
     active_defrag_max_scan_fields = Int(1000, low=1, high=LONG_MAX)
     hash_max_listpack_entries = Int(512, "hash-max-ziplist-entries", high=LONG_MAX)
     hash_max_listpack_value = MemorySize(64, "hash-max-ziplist-value", high=LONG_MAX)
+    hash_min_template_entries = Int(0, high=LONG_MAX)
+    hash_max_template_entries = Int(0, high=LONG_MAX)
+    hash_rdb_load_min_template_entries = Int(0, high=LONG_MAX)
+    hash_rdb_load_max_template_entries = Int(0, high=LONG_MAX)
+    hash_rdb_load_template_disassembly_threshold = Int(0, high=LONG_MAX)
+    bitmap_default_roaring = Bool(False)
     list_max_listpack_size = Int(-2, "list-max-ziplist-size", low=INT_MIN)
     list_compress_depth = Int(0)
     set_max_intset_entries = Int(512, high=LONG_MAX)
@@ -52,6 +59,7 @@ class MemorySettings:
     hll_sparse_max_bytes = MemorySize(3000, high=LONG_MAX)
     stream_idmp_duration = Int(100, low=1, high=86400)
     stream_idmp_maxsize = Int(100, low=1, high=10000)
+    stream_stats = Bool(False)
     stream_node_max_bytes = MemorySize(4096, high=LONG_MAX)
     stream_node_max_entries = Int(100, high=LLONG_MAX)
 
@@ -72,6 +80,11 @@ class FileSettings:
     loading_process_events_interval_bytes = Int(2 * MB, low=1024, high=INT_MAX, hidden=True)
     sanitize_dump_payload = Choice("no", "no yes clients")
     stop_writes_on_bgsave_error = Bool(True)
+    forkless_infrastructure_enabled = Bool(False, immutable=True)
+    forkless_policy = Choice("require-fork", "require-fork prefer-forkless")
+    preload_file = Text(immutable=True)
+    backupdirname = Text("backupdir", empty=True, immutable=True)
+    backup_sealed_ttl = Int(0, high=LLONG_MAX)
     appendonly = Bool(False)
     appendfilename = Text("appendonly.aof", empty=True, immutable=True, check=checks.check_appendfilename)
     appenddirname = Text("appendonlydir", empty=True, immutable=True, check=checks.check_appenddirname)
@@ -115,3 +128,8 @@ class TlsSettings:
     tls_protocols = Text()
     tls_ciphers = Text()
     tls_ciphersuites = Text()
+    tls_groups = Text()
+    tls_expected_peer_name = Text()
+    tls_alt_cert_file = Text()
+    tls_alt_key_file = Text()
+    tls_alt_key_file_pass = Text(sensitive=True)

@@ -366,13 +366,26 @@ _NO_EFFECT_BY_REASON = {
     "A replica's old data is always freed incrementally.": "replica-lazy-flush",
     "Commands that would fail in cluster mode are not counted.": "cluster-compatibility-sample-ratio",
     "Arrays have only one encoding.": "array-slice-size array-sparse-kmax array-sparse-kmin",
+    "Bitmaps are always strings.": "bitmap-default-roaring",
+    "Hashes do not share their field names.": (
+        "hash-max-template-entries hash-min-template-entries hash-rdb-load-max-template-entries "
+        "hash-rdb-load-min-template-entries hash-rdb-load-template-disassembly-threshold"
+    ),
+    "BACKUP is not supported; use `hashslot cluster backup`.": "backup-sealed-ttl backupdirname",
+    "The replication stream is not compressed.": "repl-compression",
+    "The time for which a command is off the CPU is not measured.": "off-cpu-tracking",
+    "It applies only to `tls-alt-key-file`.": "tls-alt-key-file-pass",
+    "It applies only to `hotkeys-top-k`.": "hotkeys-sampling-percentage hotkeys-window-seconds",
+    "It tunes a part of Valkey's event loop that hashslot does not have.": "priority-preemptive-poll-interval-us",
     "Sockets are not marked.": "socket-mark-id",
     "Multipath TCP is not used.": "mptcp repl-mptcp",
     "A replica on which a command of its primary fails syncs again.": "propagation-error-behavior",
     "Obsolete AOF files are always deleted.": "aof-disable-auto-gc",
     "RDB checksums are always written and verified.": "rdbchecksum",
     "FLUSHALL and FLUSHDB always free memory incrementally after replying.": "lazyfree-lazy-user-flush",
-    "Saves and AOF rewrites do not fork a child process.": "aof_rewrite_cpulist bgsave_cpulist",
+    "Saves and AOF rewrites do not fork a child process.": (
+        "aof_rewrite_cpulist bgsave_cpulist forkless-infrastructure-enabled forkless-policy"
+    ),
     "Files are always written incrementally and fsynced at the end.": "aof-rewrite-incremental-fsync",
     "The files of a full sync are always deleted.": "rdb-del-sync-files",
     "The number of gossip entries per ping depends on the cluster's size.": "cluster-message-gossip-perc",
@@ -400,8 +413,8 @@ _NO_EFFECT_BY_REASON = {
     "Scripts get only the documented Lua API.": "lua-enable-deprecated-api lua-enable-insecure-api",
     "hashslot does not issue these warnings.": "ignore-warnings",
     "Requests are served on one thread, and the fsync threads have no settings.": (
-        "bio_cpulist events-per-io-thread io-threads-always-active io-threads-do-reads min-io-threads-avoid-copy-reply "
-        "min-string-size-avoid-copy-reply-threaded"
+        "bio_cpulist events-per-io-thread io-threads-always-active io-threads-client-types io-threads-do-reads "
+        "min-io-threads-avoid-copy-reply min-string-size-avoid-copy-reply-threaded"
     ),
     "Vector set searches always run one at a time.": "vset-force-single-threaded-execution",
     "hashslot has no I/O threads; run more nodes to use more CPUs.": "io-threads",
@@ -425,7 +438,14 @@ NO_EFFECT = {name: why for why, names in _NO_EFFECT_BY_REASON.items() for name i
 
 UNSUPPORTED = {
     "cf-max-expansions": "The limit of 32 is fixed; reserve a larger filter",
+    "cluster-replica-priority": "The replica with the most data is elected; exclude one with cluster-replica-no-failover",
+    "hotkeys-top-k": "Hot keys are not tracked continuously; use HOTKEYS START",
     "key-memory-histograms": "INFO does not report the memory used by keys; use MEMORY USAGE for single keys",
+    "maxclients-reserved": "No connections are reserved; raise maxclients",
+    "maxmemory-scripts": "Cached scripts have no memory limit of their own; use SCRIPT FLUSH",
+    "preload-file": "Only the node's own files are loaded; use `hashslot cluster restore`",
+    "priority-subnets": "All clients have the same priority",
+    "repl-throttling-enabled": "Writes are not slowed down for a replica; use min-replicas-to-write or sync-eligible",
     "search-_numeric-compress": "Numbers are never rounded",
     "search-ext-load": "Search extensions cannot be loaded",
     "search-max-aggregate-groups": "The limit of a million is fixed",
@@ -434,6 +454,11 @@ UNSUPPORTED = {
     "search-multi-text-slop": "The distance of 100 is fixed",
     "slowlog-entry-max-argc": "The limit of 32 arguments per SLOWLOG entry is fixed",
     "slowlog-entry-max-string-len": "The limit of 128 bytes per SLOWLOG argument is fixed",
+    "stream-stats": "INFO has no statistics of streams; use XINFO for single keys",
+    "tls-alt-cert-file": "A node has one server certificate; use tls-cert-file",
+    "tls-alt-key-file": "A node has one server certificate; use tls-key-file",
+    "tls-expected-peer-name": "The names in other nodes' certificates are not checked; give the cluster a CA of its own",
+    "tls-groups": "The key exchange groups are OpenSSL's defaults; change them in its configuration file",
     "ts-compaction-policy": "Rules are not created automatically; use TS.CREATERULE",
 }
 """Setting name -> what is unsupported, and any alternative."""

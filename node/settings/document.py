@@ -16,7 +16,7 @@ PAGE = Path(__file__).resolve().parents[2] / "docs" / "settings.md"
 _INTRODUCTION = """# Settings (redis.conf and CONFIG SET)
 
 Give a setting in a configuration file, as an option such as `hashslot up --maxmemory 100mb`, or with CONFIG SET. hashslot
-recognizes the settings of Redis up to 8.8 and its modules, and of Valkey up to 9.1.
+recognizes the settings of Redis up to 8.12, of the modules of Redis 8.8, and of Valkey up to 9.2.
 `hashslot node --help-settings` also prints each one's type and range.
 
 CONFIG SET cannot change a setting that is marked †, and changes one marked ‡ only if `enable-protected-configs` allows it.

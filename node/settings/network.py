@@ -46,6 +46,9 @@ class NetworkSettings:
     client_gather_us = Int(50, high=1000)
     maint_notifications = Bool(False)
     maxclients = Int(10000, low=1, high=UINT_MAX)
+    maxclients_reserved = Int(0, high=UINT_MAX)
+    priority_subnets = Text()
+    priority_preemptive_poll_interval_us = Int(2000)
     requirepass = Text(sensitive=True)
     socket_mark_id = Int(0, high=UINT_MAX, immutable=True)
     mptcp = Bool(False, immutable=True)
@@ -59,6 +62,7 @@ class NetworkSettings:
     maxmemory_clients = MemoryOrPercent(0, low=-100)
     tracking_table_max_keys = Int(1000000, high=LONG_MAX)
     io_threads = Int(1, low=1, high=128, immutable=True)
+    io_threads_client_types = Text("all", empty=True)
     io_threads_do_reads = Bool(False, immutable=True)
     io_threads_always_active = Bool(False, hidden=True)
     events_per_io_thread = Int(2, hidden=True)
@@ -157,6 +161,10 @@ class CommandSettings:
     latency_monitor_threshold = Int(0, high=LLONG_MAX)
     latency_tracking = Bool(True)
     latency_tracking_info_percentiles = Percentiles((50.0, 99.0, 99.9))
+    off_cpu_tracking = Bool(True)
+    hotkeys_top_k = Int(0)
+    hotkeys_sampling_percentage = Int(1, high=100)
+    hotkeys_window_seconds = Int(1)
     propagation_error_behavior = Choice("ignore", "ignore panic panic-on-replicas")
 
     @property

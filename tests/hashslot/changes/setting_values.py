@@ -14,20 +14,25 @@ _CHOSEN_VALUES = {
     "debug-context": "context",
     "hash-seed": "seed",
     "ignore-warnings": "ARM64-COW-BUG",
+    "io-threads-client-types": "normal",
     "latency-tracking-info-percentiles": "10 90",
     "locale-collate": "C",
     "maxclients": "500",  # A node lowers a value that exceeds its limit of open files.
     "notify-keyspace-events": "KEA",
     "oom-score-adj-values": "100 300 900",
+    "priority-subnets": "127.0.0.0/8",
     "proc-title-template": "node {title}",
     "repl-diskless-sync-delay": "1",  # `scale` waits 30 seconds for a sync to begin.
     "search-ext-load": "extension.so",
     "search-friso-ini": "friso.ini",
     "shutdown-on-sigterm": "save",  # With appendonly no, nosave asks for the loss of keys.
     "syslog-ident": "ident",
+    "tls-groups": "X25519",
     "ts-compaction-policy": "max:1m:1h",
     "ts-libmr-protocol": "GEARS",
     "unixsocketgroup": "0",
+    **dict.fromkeys(("backupdirname", "preload-file", "tls-alt-cert-file", "tls-alt-key-file"), "other"),
+    **dict.fromkeys(("tls-alt-key-file-pass", "tls-expected-peer-name"), "unused"),
     **dict.fromkeys(("server_cpulist", "bio_cpulist", "aof_rewrite_cpulist", "bgsave_cpulist"), "0-1023"),
 }
 _PORTS = (

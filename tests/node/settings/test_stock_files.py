@@ -79,12 +79,18 @@ SINCE = {
     "hash-max-listpack-value 64\nlist-max-listpack-size -2\nzset-max-listpack-entries 128\nzset-max-listpack-value 64\n",
     "7.2": 'locale-collate ""\nset-max-listpack-entries 128\nset-max-listpack-value 64\n',
     "8.0": "replica-full-sync-buffer-limit 0\n",
+    "8.10": 'backupdirname "backupdir"\n',
+    "8.12": "backup-sealed-ttl 0\noff-cpu-tracking yes\nhash-min-template-entries 0\nhash-max-template-entries 0\n"
+    "hash-rdb-load-min-template-entries 0\nhash-rdb-load-max-template-entries 0\n"
+    "hash-rdb-load-template-disassembly-threshold 0\n",
+    "valkey-9.2": "repl-compression no\nrepl-throttling-enabled no\n",
 }
 
 
 def build_stock_config(version: str) -> str:
     """Return the active lines of the stock redis.conf of `version`. Later lines override earlier ones."""
-    return FIRST + "".join(lines for since, lines in SINCE.items() if since <= version)
+    count = ["2.8", *SINCE].index(version)
+    return FIRST + "".join(list(SINCE.values())[:count])
 
 
 @pytest.mark.parametrize("version", ["2.8", *SINCE])
