@@ -78,7 +78,7 @@ class LocalCluster(NodeProcesses):
 
         Raises: NotStarted if the nodes cannot be started.
         """
-        own_settings = _HASHSLOT_SETTINGS if self.server.is_hashslot else {}
+        own_settings = _HASHSLOT_SETTINGS if self.server.is_hashslot else self.server.required_settings
         options = format_arguments({**own_settings, **_DEFAULT_SETTINGS, **settings})
         plan = LaunchOptions(count, replicas, port, zones=zones, options=options, program=self.server.path)
         self.attach(LauncherClient.spawn())

@@ -15,6 +15,7 @@ _OLDEST_VERSION = (7, 0)
 """Older servers lack `cluster-port`, without which a node cannot use free ports."""
 _ATOMIC_MIGRATION_SINCE = {"hashslot": (0, 0), "Redis": (8, 4), "Valkey": (9, 0)}
 _SLOT_STATS_SINCE = {"hashslot": (0, 0), "Redis": (8, 2), "Valkey": (8, 0)}
+_PROTECTED_BUS_SINCE = (8, 12)
 
 
 class ServerProgram(Struct, frozen=True):
@@ -47,6 +48,12 @@ class ServerProgram(Struct, frozen=True):
     def has_slot_stats(self) -> bool:
         """Whether it measures the load of each slot."""
         return self.release >= _SLOT_STATS_SINCE[self.name]
+
+    @property
+    def required_settings(self) -> dict[str, str]:
+        """The settings without which it refuses a cluster bus that has no TLS. Older releases refuse these settings."""
+        is_bus_protected = self.name == "Redis" and self.release >= _PROTECTED_BUS_SINCE
+        return {"cluster-bus-port-protected-mode": "no"} if is_bus_protected else {}
 
 
 HASHSLOT = ServerProgram("hashslot", HASHSLOT_VERSION)

@@ -155,6 +155,22 @@ def test_throttled_nodes_are_not_failed_over_but_a_paused_one_is():
     assert roles == [[b"slave"] * 3] and row["during3_outage_ms"] > 1000 and row["recovered"]
 
 
+def test_redis_that_protects_its_cluster_bus_is_started(tmp_path):
+    """The script is Redis 8.8 with the rule of Redis 8.12. The other tests show that older releases still start."""
+    path = tmp_path / "redis-8.12"
+    path.write_text(f"""#!/bin/bash
+[ "$1" = --version ] && exec echo Redis server v=8.12.2
+[[ "$*" = *"--cluster-bus-port-protected-mode no"* ]] || exit 1
+for name; do
+  [ "$name" = --cluster-bus-port-protected-mode ] && name=--protected-mode
+  options+=("$name")
+done
+exec {find_server("redis8")} "${{options[@]}}"
+""")
+    path.chmod(0o755)
+    assert run_once("steady", server=path, shards=1, replicas=0, lasts="500ms")["errors"] == 0
+
+
 def test_script_that_does_not_exec_its_server_is_refused_and_leaves_none(tmp_path):
     path = tmp_path / "wrapper"
     path.write_text(f'#!/bin/sh\n{find_server("valkey")} "$@" &\necho $! > {tmp_path}/pid\nwait\n')
