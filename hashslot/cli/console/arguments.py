@@ -41,6 +41,8 @@ class ConsoleOptions:
     """Whether the URL turns verification off, which applies unless an authority is given."""
     is_at_terminal = False
     """Whether standard output is a terminal."""
+    is_valkey_cli = False
+    """Whether the `redis-cli` was called by Valkey's name, under which it creates a cluster of any size."""
     cluster = ""
     cluster_replicas = 0
     cluster_pipeline = 10

@@ -140,13 +140,20 @@ def _create(nodes: Sequence[HostPort], options: ConsoleOptions, connect_options:
             )
             return 1
         ids[node] = member.id
-    if len(nodes) // (replicas + 1) < _MIN_PRIMARIES:
+    primaries = len(nodes) // (replicas + 1)
+    is_confirmed = options.cluster_yes or os.environ.get("REDISCLI_CLUSTER_YES") == "1"
+    if primaries < _MIN_PRIMARIES and options.is_valkey_cli:
+        print_line(f"Requested to create a cluster with {primaries} primaries and {replicas} replicas per primary.")
+        question = f"Valkey cluster requires at least {_MIN_PRIMARIES} primary nodes for automatic failover. Are you sure?"
+        if not is_confirmed and not _ask(question):
+            return 1
+    elif primaries < _MIN_PRIMARIES:
         print_line("*** ERROR: Invalid configuration for cluster creation.")
         print_line(f"*** Redis Cluster requires at least {_MIN_PRIMARIES} master nodes.")
         print_line(f"*** This is not possible with {len(nodes)} nodes and {replicas} replicas per node.")
         print_line(f"*** At least {_MIN_PRIMARIES * (replicas + 1)} nodes are required.")
         return 1
-    with closing(ClusterCreator(nodes, replicas, connect_options)) as creator:
+    with closing(ClusterCreator(nodes, replicas, connect_options, allow_few=True)) as creator:
         print_line(f">>> Performing hash slots allocation on {len(nodes)} nodes...")
         for index, shard in enumerate(creator.shards):
             print_line(f"Master[{index}] -> Slots {shard.slots[0]} - {shard.slots[1]}")
@@ -157,7 +164,6 @@ def _create(nodes: Sequence[HostPort], options: ConsoleOptions, connect_options:
             print_line(f"M: {ids[shard.primary]} {shard.primary}\n{_format_slots([shard.slots])} master")
         for replica, primary in pairs:
             print_line(f"S: {ids[replica]} {replica}\n   replicates {ids[primary]}")
-        is_confirmed = options.cluster_yes or os.environ.get("REDISCLI_CLUSTER_YES") == "1"
         if not is_confirmed and not _ask("Can I set the above configuration?"):
             return 0
         print_line(">>> Nodes configuration updated\n>>> Assign a different config epoch to each node")

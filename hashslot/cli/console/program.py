@@ -48,10 +48,12 @@ _INTERRUPTED_STATUS = 130
 _BROKEN_PIPE_STATUS = 141
 
 
-def run_console(arguments: Sequence[str], *, is_redis_cli: bool = False) -> int:
+def run_console(arguments: Sequence[str], *, is_redis_cli: bool = False, is_valkey_cli: bool = False) -> int:
     """Run `hashslot cli`, or `redis-cli`, with the command-line `arguments`, and return the exit status."""
     try:
-        return _run(parse_arguments(arguments, is_redis_cli))
+        options = parse_arguments(arguments, is_redis_cli)
+        options.is_valkey_cli = is_valkey_cli
+        return _run(options)
     except KeyboardInterrupt:
         return _INTERRUPTED_STATUS
     except BrokenPipeError:  # The reader, such as `head`, has all that it wants.

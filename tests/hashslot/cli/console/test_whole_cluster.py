@@ -4,9 +4,11 @@ import re
 import signal
 import socket
 import subprocess
+import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -22,7 +24,7 @@ from hashslot.client import waiting
 from tests.support.processes.cluster import ProcessCluster
 from tests.support.processes.polling import until
 from tests.support.processes.ports import free_port
-from tests.support.processes.servers import start
+from tests.support.processes.servers import program, start
 from tests.support.processes.up import COMMAND
 
 pytestmark = pytest.mark.real
@@ -168,6 +170,28 @@ def test_ask_is_followed_and_check_reports_the_open_slot_as_redis_cli_does(clust
     finally:
         for node in (target, source):
             node.execute("CLUSTER", "SETSLOT", 5061, "STABLE")
+
+
+@pytest.mark.parametrize(("count", "replicas"), [(1, 0), (2, 1)])
+def test_create_forms_a_small_cluster_only_under_valkeys_name(tmp_path, count, replicas):
+    (ours := tmp_path / "valkey-cli").write_text(f"#!{sys.executable}\nfrom hashslot.cli.redis_cli import main\nmain()\n")
+    ours.chmod(0o755)
+    (redis_cli := tmp_path / "redis-cli").symlink_to(ours)
+    real = Path(program("valkey")[0]).with_name("valkey-cli")
+    with ProcessCluster(tmp_path, ["hashslot"] * count, primaries=1, formed_by=None) as cluster:
+        addresses = [f"localhost:{node.port}" for node in cluster.servers]
+
+        def create(path, *options):
+            command = [path, "--cluster", "create", *addresses, "--cluster-replicas", str(replicas), *options]
+            done = subprocess.run(command, input=b"no\n", capture_output=True, timeout=60, check=False)
+            return done.returncode, done.stdout
+
+        status, output = create(redis_cli, "--cluster-yes")
+        assert status == 1 and b"nodes are required" in output
+        assert create(ours) == create(real)
+        status, output = create(ours, "--cluster-yes")
+        assert status == 0 and output.endswith(b"[OK] All 16384 slots covered.\n")
+        assert cluster.servers[0].client.set("a", 1)
 
 
 def test_create_forms_a_cluster_of_host_names_with_a_password_once_confirmed(cli, real_cli, tmp_path):
