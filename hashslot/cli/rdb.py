@@ -15,7 +15,7 @@ from hashslot.formats.progress import ProgressBar
 from hashslot.formats.quantities import format_count
 from hashslot.formats.tables import format_table
 from hashslot.node.base.standard_streams import write_fully
-from hashslot.node.binary.errors import RdbError
+from hashslot.node.binary.errors import RdbError, UnsupportedTypeError
 from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.persistence.records import KeyRecord, RdbRecord
 from hashslot.node.text.terminal import escape_text, format_key
@@ -56,7 +56,8 @@ def read_records(path: Path) -> Iterator[RdbRecord]:
         yield from reader.records_before_error
         position = f" at byte {error.offset}" if error.offset is not None else ""
         position += f" of the decompressed {file.compression} data" if file.compression else ""
-        raise UnreadableRdbFileError(f"{name} is corrupt{position}: {error.reason}") from error
+        fault = "cannot be loaded" if isinstance(error, UnsupportedTypeError) else "is corrupt"
+        raise UnreadableRdbFileError(f"{name} {fault}{position}: {error.reason}") from error
     except (UnreadableFileError, ValueError) as error:
         step = f"{file.compression} decompression" if file.compression else "reading"
         raise UnreadableRdbFileError(f"{name}: {step} failed after byte {reader.offset} of the RDB data: {error}") from error

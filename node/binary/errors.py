@@ -15,6 +15,10 @@ class RdbError(Exception):
         return self.reason if self.offset is None else f"{self.reason} (at byte {self.offset})"
 
 
+class UnsupportedTypeError(RdbError):
+    """A key has a type that hashslot lacks. The end of its value is unknown, so no later key can be read."""
+
+
 class EmptyValue(RdbError):
     """A collection without elements was read in full. Servers skip it in a file and reject it in RESTORE."""
 

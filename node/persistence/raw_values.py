@@ -2,7 +2,8 @@
 
 Only the framing of a value is parsed, so a value of any module can be read. A large string, list, set, sorted set or hash
 comes in pieces, each of which is a valid value of the same type. A value that refers to a table of its file is decoded and
-encoded again, because its bytes mean nothing elsewhere.
+encoded again, because its bytes mean nothing elsewhere. A value of a core type that hashslot lacks is replaced by a stand-in
+(`build_stand_in`).
 
 On request, the native engine collects the keys that it can read in a `RawKeyTable`, whose meaning `list_records` defines.
 """
@@ -14,9 +15,20 @@ from typing import Any
 from msgspec import Struct
 
 from hashslot.node.binary.errors import EmptyValue, NeedMoreData, RdbError
-from hashslot.node.binary.primitives import RdbCursor, encode_length
+from hashslot.node.binary.primitives import RdbCursor, encode_length, encode_string
 from hashslot.node.native.choice import prefer_native
-from hashslot.node.persistence.encodings import SAVERS, arrays, hashes, json, lists, sets, streams, strings, zsets
+from hashslot.node.persistence.encodings import (
+    SAVERS,
+    arrays,
+    describe_unsupported_type,
+    hashes,
+    json,
+    lists,
+    sets,
+    streams,
+    strings,
+    zsets,
+)
 from hashslot.node.persistence.encodings.base import ValueLoader
 from hashslot.node.persistence.encodings.modules import TAG_MODULE_2, ModulePart, decode_type_id, encode_type_id, read_part
 from hashslot.node.persistence.options import RDB_VERSION_FIELD_EXPIRY, SaveOptions
@@ -37,6 +49,8 @@ _STREAM_ID_BYTES = 16
 _FIRST_SPECIAL_SCORE = 253
 _JSON_WITH_SHARED_STRINGS = encode_type_id(json.TYPE_NAME, 5)
 _DICTIONARIES = encode_type_id("scdtype00", 1)
+_STAND_IN_PREFIX = bytes((TAG_MODULE_2,)) + encode_length(encode_type_id("_stand-in", 0)) + b"\5"
+_TAG_VALKEY_PATH_HASH, _TAG_VALKEY_EXPIRING_SET = 23, 24
 _ENCODE_OPTIONS = SaveOptions(compress=False, version=RDB_VERSION_FIELD_EXPIRY)
 
 
@@ -58,6 +72,24 @@ class RawValue(Struct, gc=False):
 
 KeyBatch = list[KeyRecord | RawKeyTable]
 """Keys that a `RawRdbReader` has read."""
+
+
+def build_stand_in(tag: int, is_valkey: bool) -> RawValue:
+    """Return the replacement for a value of the RDB type `tag`, which hashslot lacks, and which no restore passes on.
+
+    It is a module value with one string, which names the type. So it can be counted, stored and compared like any other,
+    and is not mistaken for the type that has the same tag on the other of Redis and Valkey.
+    """
+    description = describe_unsupported_type(tag, is_valkey) or f"its type is unknown: {tag}"
+    encoded = _STAND_IN_PREFIX + encode_string(description.encode(), False) + b"\0"
+    return RawValue(encoded, len(encoded))
+
+
+def describe_stand_in(encoded: bytes) -> str:
+    """Return why the value `encoded` cannot be restored if it is a stand-in, and otherwise ""."""
+    if not encoded.startswith(_STAND_IN_PREFIX):
+        return ""
+    return RdbCursor(encoded.removeprefix(_STAND_IN_PREFIX)).read_string().decode(errors="replace")
 
 
 def list_records(table: RawKeyTable) -> list[KeyRecord]:
@@ -304,6 +336,18 @@ def _skip_array(cursor: _SkippingCursor) -> _Reading[None]:
         yield from _skip_fields(cursor, _NUMBER, _SkippingCursor.skip_array_value)
 
 
+def _skip_path_hash(cursor: _SkippingCursor) -> _Reading[None]:
+    """Skip a path hash of Valkey: its count, and each path with its fields and values."""
+    for _ in range((yield from _read(cursor, _NUMBER))):
+        yield from _skip_fields(cursor, _STRING)
+        yield from _skip_list(cursor, _STRING, _STRING)
+
+
+def _skip_expiring_set(cursor: _SkippingCursor) -> _Reading[None]:
+    """Skip a set of Valkey whose members expire: its count, and each member with its expiry time."""
+    return _skip_list(cursor, _STRING, _TIME)
+
+
 def _skip_module_value(cursor: _SkippingCursor) -> _Reading[None]:
     """Skip the type ID and the items of a module value."""
     yield from _skip_fields(cursor, _NUMBER)
@@ -340,6 +384,17 @@ def _make_structure_loader(tag: int, skip: Callable[[_SkippingCursor], _Reading[
         if more is not None:
             raise NeedMoreData(more.need)
         return cursor.build_value(b"".join(structure.parts))
+
+    return load
+
+
+def _make_stand_in_loader(tag: int, skip: Callable[[_SkippingCursor], _Reading[None]]) -> _RawLoader:
+    """Return a function that moves past a value of Valkey's RDB type `tag` with `skip`, and returns a stand-in."""
+    load_structure = _make_structure_loader(tag, skip)
+
+    def load(cursor: _SkippingCursor) -> RawValue:
+        load_structure(cursor)
+        return build_stand_in(tag, is_valkey=True)
 
     return load
 
@@ -389,6 +444,11 @@ _RAW_LOADERS: dict[int, Callable[[Any], RawValue]] = {
     ),
     arrays.TAG_ARRAY: _make_structure_loader(arrays.TAG_ARRAY, _skip_array),
     TAG_MODULE_2: _load_module_value,
+}
+_VALKEY_RAW_LOADERS: dict[int, Callable[[Any], RawValue]] = {
+    hashes.TAG_HASH_VALKEY: _make_collection_loader(hashes.TAG_HASH_VALKEY, _STRING, _STRING, _TIME),
+    _TAG_VALKEY_PATH_HASH: _make_stand_in_loader(_TAG_VALKEY_PATH_HASH, _skip_path_hash),
+    _TAG_VALKEY_EXPIRING_SET: _make_stand_in_loader(_TAG_VALKEY_EXPIRING_SET, _skip_expiring_set),
 }
 
 
@@ -450,13 +510,13 @@ class RawRdbReader(RdbReader):
     def _choose_loaders(self) -> list[ValueLoader | None]:
         """Return a list, indexed by RDB type, of the functions that read a value as encoded bytes.
 
-        The entry is None for a type that `RdbReader` does not know.
+        The entry is None for a type whose layout is unknown.
         """
         loaders: list[ValueLoader | None] = [
             load and _RAW_LOADERS.get(tag, partial(_encode_again, load))
             for tag, load in enumerate(super()._choose_loaders())
         ]
         if self._is_valkey:
-            load_hash: Any = _make_collection_loader(hashes.TAG_HASH_VALKEY, _STRING, _STRING, _TIME)
-            loaders[hashes.TAG_HASH_VALKEY] = load_hash
+            for tag, load_raw in _VALKEY_RAW_LOADERS.items():
+                loaders[tag] = load_raw
         return loaders

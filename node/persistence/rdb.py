@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from struct import Struct
 
 from hashslot.node.binary.crc64 import crc64
-from hashslot.node.binary.errors import EmptyValue, NeedMoreData, RdbError
+from hashslot.node.binary.errors import EmptyValue, NeedMoreData, RdbError, UnsupportedTypeError
 from hashslot.node.binary.primitives import (
     MAX_STRING,
     RdbCursor,
@@ -275,9 +275,9 @@ class RdbReader:
                 self._key = cursor.read_string()
                 if loaders[tag] is None:
                     cursor.pos = pos
-                    raise self._make_value_error(
-                        describe_unsupported_type(tag, self._is_valkey) or f"its type is unknown: {tag}"
-                    )
+                    if reason := describe_unsupported_type(tag, self._is_valkey):
+                        raise UnsupportedTypeError(self._describe_unreadable_value(reason))
+                    raise RdbError(self._describe_unreadable_value(f"its type is unknown: {tag}"))
                 self._tag = tag
                 cursor.mark = cursor.pos
             loader = loaders[tag]
@@ -287,7 +287,7 @@ class RdbReader:
             except EmptyValue:
                 self.empty_keys += 1
             except RdbError as error:
-                raise self._make_value_error(error.reason) from error
+                raise RdbError(self._describe_unreadable_value(error.reason)) from error
             else:
                 size = self.offset + cursor.pos - self._key_offset
                 records.append(KeyRecord(self._db, self._key, value, self._expire_ms, self._idle_s, self._freq, size))
@@ -309,9 +309,9 @@ class RdbReader:
             raise NeedMoreData(end + 1)
         return pos
 
-    def _make_value_error(self, reason: str) -> RdbError:
-        """Return an RdbError which says that the value of the key being parsed cannot be read, because of `reason`."""
-        return RdbError(f"the value of {self._key[:128]!r} cannot be read: {reason}")
+    def _describe_unreadable_value(self, reason: str) -> str:
+        """Return the message that the value of the key being parsed cannot be read, because of `reason`."""
+        return f"the value of {self._key[:128]!r} cannot be read: {reason}"
 
     def _parse_header(self, head: bytes) -> RdbHeader:
         """Parse and return the RDB header `head` (nine bytes), and set this reader up for Redis's or Valkey's value types.

@@ -55,7 +55,7 @@ class _ShardJob:
 
         Raises: AdminError if the file is not valid.
         """
-        file = ShardFile(self.unfinished_path, self.slots)
+        file = ShardFile(self.unfinished_path, self.slots, f"the snapshot of {self.owner.host}")
         for _ in file.read_batches(advance):
             pass
         if file.foreign_keys:

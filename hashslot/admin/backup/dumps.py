@@ -18,11 +18,12 @@ from hashslot.client.options import ConnectOptions
 from hashslot.client.replies import parse_info_fields
 from hashslot.formats.host_port import HostPort
 from hashslot.node.binary.primitives import encode_string
+from hashslot.node.persistence.encodings import LOADERS, VALKEY_LOADERS
 from hashslot.node.persistence.encodings.hashes import TAG_HASH_VALKEY
-from hashslot.node.persistence.options import SaveOptions
-from hashslot.node.persistence.payload import restore_functions, unwrap_encoded_value
-from hashslot.node.persistence.raw_values import RawValue
-from hashslot.node.persistence.rdb import EXPIRE_MS, NEWEST_REDIS, RdbWriter, encode_key
+from hashslot.node.persistence.options import RDB_VERSION_VALKEY, SaveOptions
+from hashslot.node.persistence.payload import payload_version, restore_functions, unwrap_encoded_value
+from hashslot.node.persistence.raw_values import RawValue, build_stand_in
+from hashslot.node.persistence.rdb import EXPIRE_MS, KEY_METADATA, NEWEST_REDIS, RdbWriter, encode_key
 from hashslot.node.persistence.records import KeyRecord
 
 KEYS_PER_ROUND_TRIP = 256
@@ -78,9 +79,17 @@ def dump_keys(server: AdminConnection, database: int, keys: Sequence[bytes]) -> 
     records = []
     for key, payload, expire_ms in zip(keys, payloads, _read_expiry_times(server, database, keys), strict=True):
         if payload is not None and expire_ms != _NO_KEY:
-            value = RawValue(unwrap_encoded_value(payload), len(payload))
-            records.append(KeyRecord(database, key, value, None if expire_ms == _NO_EXPIRY else expire_ms))
+            records.append(KeyRecord(database, key, _read_payload(payload), None if expire_ms == _NO_EXPIRY else expire_ms))
     return records
+
+
+def _read_payload(payload: bytes) -> RawValue:
+    """Return the value of a DUMP `payload`, or a stand-in if hashslot lacks its type."""
+    tag, is_valkey = payload[0], payload_version(payload) >= RDB_VERSION_VALKEY
+    loaders = VALKEY_LOADERS if is_valkey else LOADERS
+    if loaders[tag] is None and tag != KEY_METADATA:
+        return build_stand_in(tag, is_valkey)
+    return RawValue(unwrap_encoded_value(payload), len(payload))
 
 
 def _read_expiry_times(server: AdminConnection, database: int, keys: Sequence[bytes]) -> list[int]:

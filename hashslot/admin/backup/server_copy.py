@@ -120,16 +120,27 @@ class ServerSide:
         self.hosts = list(dict.fromkeys([*self.hosts, *others]))
 
     def take_snapshot(self, primaries: Primaries, scratch: Path, changes: ChangedKeys | None = None) -> RestoreSource:
-        """Return the data of `primaries`, through replication or else with SCAN and DUMP. Raises: AdminError; OSError."""
+        """Return the data of `primaries`, through replication or else with SCAN and DUMP.
+
+        If a snapshot cannot be read to its end, `changes` still receives the later writes, which cover those during the
+        scan.
+
+        Raises: AdminError; OSError.
+        """
         if not self.refusal:
             try:
-                return take_snapshot(primaries, scratch, changes=changes)
+                snapshot = take_snapshot(primaries, scratch, changes=changes)
             except ReplicationRefused as error:
                 if self._is_followed:
                     raise AdminError(
                         f"--follow needs replication, but {error}. Stop the writes, and omit --follow"
                     ) from None
                 self.refusal = str(error)
+            else:
+                if not any(file.has_unskippable_key() for file in snapshot.files):
+                    return snapshot
+                _remove_files(snapshot)
+                display.print_line(f"{self.hosts[0]} has a key of an unsupported type, so it is read with SCAN and DUMP.")
         return take_snapshot(primaries, scratch, room=self.room)
 
 

@@ -5,18 +5,28 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from hashslot.admin.byte_progress import Advance
+from hashslot.admin.byte_progress import Advance, ignore_progress
 from hashslot.admin.remote.connection import AdminError
 from hashslot.cluster.slots import SlotRange, expand_ranges, key_slot
 from hashslot.formats.input_file import BLOCK_BYTES, InputFile, UnreadableFileError
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.health.restore_marker import MARKER_KEY
-from hashslot.node.binary.errors import RdbError
+from hashslot.node.binary.errors import RdbError, UnsupportedTypeError
 from hashslot.node.persistence.encodings.modules import TAG_MODULE_2, ModulePart
 from hashslot.node.persistence.raw_values import KeyBatch, RawRdbReader, list_records
 from hashslot.node.persistence.records import AuxField, EndOfFile, KeyRecord, RawKeyTable, RdbRecord, SlotImport
 
 ALL_SLOTS = [(0, SLOT_COUNT - 1)]
+_LAST_HEADER_WITH_KNOWN_TYPES = b"REDIS0015"
+"""That of Redis 8.10. Later versions have types whose layout hashslot does not know."""
+_UNSUPPORTED_TYPE_ADVICE = (
+    "Delete that key on its server, or give `hashslot cluster restore --skip-unsupported` the URL of a running server "
+    "that has this data"
+)
+
+
+class UnskippableKeyError(AdminError):
+    """A file has a key of an unsupported type, and cannot be read beyond it."""
 
 
 def compute_sha256(path: Path, advance: Advance) -> str:
@@ -39,8 +49,9 @@ class ShardFile:
         dictionary_parts, skipped_modules: As in `RawRdbReader`.
     """
 
-    def __init__(self, path: Path, slots: Sequence[SlotRange]) -> None:
-        self.path, self._slots = path, slots
+    def __init__(self, path: Path, slots: Sequence[SlotRange], name: str = "") -> None:
+        """Prepare to read the file at `path`. Errors call it `name`, which a temporary file should have."""
+        self.path, self._slots, self._name = path, slots, name or str(path)
         self.key_counts: Counter[int] = Counter()
         self.foreign_keys = 0
         self.other_records: list[RdbRecord] = []
@@ -65,9 +76,24 @@ class ShardFile:
                 advance(source.bytes_read - reported_bytes)
                 reported_bytes = source.bytes_read
             reader.close()
+        except UnsupportedTypeError as error:
+            raise UnskippableKeyError(f"in {self._name}, {error.reason}. {_UNSUPPORTED_TYPE_ADVICE}") from None
         except (RdbError, UnreadableFileError) as error:
-            raise AdminError(f"{self.path} cannot be read: {error}") from None
+            raise AdminError(f"{self._name} cannot be read: {error}") from None
         self.dictionary_parts, self.skipped_modules = reader.dictionary_parts, reader.skipped_modules
+
+    def has_unskippable_key(self) -> bool:
+        """Return whether `read_batches` would stop at a key of an unsupported type. Raises: AdminError; OSError."""
+        with self.path.open("rb") as file:
+            header = file.read(len(_LAST_HEADER_WITH_KNOWN_TYPES))
+        if not header.startswith(b"REDIS") or header <= _LAST_HEADER_WITH_KNOWN_TYPES:
+            return False
+        try:
+            for _ in self.read_batches(ignore_progress):
+                pass
+        except UnskippableKeyError:
+            return True
+        return False
 
     def _select_keys(self, records: list[RdbRecord], slots: set[int]) -> KeyBatch:
         """Return the keys among `records` that are in `slots`, and add them to `key_counts`.

@@ -48,7 +48,8 @@ def take_snapshot(
     directory, options, started_s = Path(tempfile.mkdtemp(dir=scratch)), primaries.connect_options, time.time()
     files, jobs = [], dict[SnapshotDownload | ScanDownload, Callable[[], None]]()
     for number, owner in enumerate(primaries.list_owners(), 1):
-        files.append(ShardFile(directory / f"shard-{number}.rdb", primaries.list_slot_ranges(owner)))
+        name = f"the snapshot of {owner.host}"
+        files.append(ShardFile(directory / f"shard-{number}.rdb", primaries.list_slot_ranges(owner), name))
         download = (
             ScanDownload(owner.host, options, room) if room else SnapshotDownload(owner, options, follows=bool(changes))
         )

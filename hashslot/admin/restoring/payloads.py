@@ -39,6 +39,7 @@ from hashslot.node.persistence.payload import (
     restore,
     wrap_encoded_value,
 )
+from hashslot.node.persistence.raw_values import describe_stand_in
 from hashslot.node.types import VALUE_TYPES
 from hashslot.node.types.hash import Hash
 from hashslot.node.types.rebuild import Recipient
@@ -167,6 +168,8 @@ class PayloadChooser:
 
         Raises: UnsupportedKeyError if there is none, or AdminError if the owner fails or refuses all writes.
         """
+        if description := describe_stand_in(encoded):
+            raise UnsupportedKeyError(description)
         owner, tag = self._primaries.find_owner(key), encoded[0]
         payload, reason = wrap_encoded_value(encoded), ""
         for candidate in chain([payload], (each for each in convert_value(encoded) if each != payload)):

@@ -12,7 +12,7 @@ from hashslot.node.persistence.encodings.json import TYPE_NAME
 from hashslot.node.persistence.encodings.modules import encode_type_id
 from hashslot.node.persistence.options import RDB_VERSION_OLDEST_WRITTEN, SaveOptions
 from hashslot.node.persistence.payload import dump, restore
-from hashslot.node.persistence.raw_values import RawRdbReader
+from hashslot.node.persistence.raw_values import RawRdbReader, describe_stand_in
 from hashslot.node.persistence.rdb import RdbReader
 from hashslot.node.persistence.records import KeyRecord
 from hashslot.node.types.documents.json import Json
@@ -232,3 +232,17 @@ def test_opcode_107_of_redis_enterprise_is_skipped(reader_class: type[RdbReader]
 def test_file_with_an_unknown_opcode_is_not_called_truncated() -> None:
     with pytest.raises(RdbError, match="unsupported type or opcode: 106"):
         values(rdb(bytes([106]) + encode_length(5_000_000)))
+
+
+@pytest.mark.parametrize("step", [1, 7, 1 << 20])
+def test_raw_reader_moves_past_the_types_of_valkey_that_hashslot_lacks(step: int) -> None:
+    path_hash = b"\x17\x01p\x02" + (text(b"/a") + b"\x02" + (text(b"f") + encode_string(b"v" * 500, True)) * 2) * 2
+    expiring_set = b"\x18\x01s\x01" + text(b"m") + MS.to_bytes(8, "little")
+    data, reader = rdb(path_hash + expiring_set + b"\0\1a\1x", b"VALKEY081"), RawRdbReader()
+    records = [record for start in range(0, len(data), step) for record in reader.feed(data[start : start + step])]
+    reader.close()
+    assert {record.key: describe_stand_in(record.value.encoded) for record in records if isinstance(record, KeyRecord)} == {
+        b"p": "it is a path hash (type 23), which is not supported",
+        b"s": "it is a set whose members expire (type 24), which is not supported",
+        b"a": "",
+    }
