@@ -77,22 +77,16 @@ class GossipCore:
     ) -> None:
         """Create the bus state of the node `myself`, with no other members or links yet.
 
-        Args:
-            cluster: Receives the callbacks about slots, epochs and failovers.
-            outbox: Collects the effects.
-            timeout_ms: The node timeout.
-            learns_own_ip: Take this node's IP address from its connections, because none is configured.
+        `cluster` receives the callbacks about slots, epochs and failovers, and `outbox` collects the effects.
         """
-        self.myself = myself
-        self.members = MemberTable(myself)
         self.random = random
         self.cluster = cluster
         self.outbox = outbox
         self.timeout_ms = timeout_ms
         """The node timeout (`cluster-node-timeout`)."""
+        self.myself = myself
         self.learns_own_ip = learns_own_ip
         """`cluster-announce-ip` is not set, so this node learns its IP address from its connections."""
-        self.links: dict[LinkId, BusLink] = {}
         self.own_ip_is_restored = False
         """This node's IP address comes from nodes.conf and may have changed since."""
         self.had_contact = False
@@ -101,30 +95,41 @@ class GossipCore:
         """Answer no pings and send none except for verification, so that other nodes see this one fail."""
         self.inquiry_token = 0
         """Nonzero while this node only asks the members for its configuration, and ignores all else (`InquiryStatus`)."""
+
+        # The members, their links, and the handshakes that may be resumed.
+        self.members = MemberTable(myself)
+        self.links: dict[LinkId, BusLink] = {}
+        self._last_link_id: LinkId = 0
         self.suspects: dict[NodeId, Member] = {}
         """All members that are PFAIL, plus any whose flag was cleared a moment ago (`Member.gossiped_until_ms`)."""
-        self.rejection_log = RejectionLog()
-        self.pending_fails: dict[NodeId, tuple[Member, Fail, BusLink, int]] = {}
-        """Member named in a FAIL message that this node cannot confirm yet -> (sender, message, link, time received)."""
-        self.address_claims: dict[NodeId, AddressClaim] = {}
-        """Member -> its reported new address, while that is being verified."""
         self.missed_meets: dict[tuple[str, int], int] = {}
         """(IP, bus port) of a node that did not answer in time -> when the handshake was abandoned."""
         self.postponed_meets: dict[NodeId, int] = {}
         """Node that was met during its ban -> the time from which its PING restarts the handshake."""
-        self._last_link_id: LinkId = 0
+
+        # News that is not trusted yet (`verification.py`).
+        self.pending_fails: dict[NodeId, tuple[Member, Fail, BusLink, int]] = {}
+        """Member named in a FAIL message that this node cannot confirm yet -> (sender, message, link, time received)."""
+        self.address_claims: dict[NodeId, AddressClaim] = {}
+        """Member -> its reported new address, while that is being verified."""
+        self.rejection_log = RejectionLog()
+
+        # Time and ticks (`cron.py`).
         self.wall_ahead_ms = 0
         """The wall clock minus the monotonic clock. Gossip entries carry wall-clock times."""
-        self.round_robin_index = -1
-        """In a large cluster: the table index of the member last pinged round-robin. -1 before the first."""
         self.ticks = 0
         self.ticked_ms = 0
         """When the last tick ran, or when this node last noticed that it had been suspended."""
         self.caught_up_ms = 0
         """All messages that had arrived by this time have been processed, so timeouts up to this time can be trusted."""
+        self.round_robin_index = -1
+        """In a large cluster: the table index of the member last pinged round-robin. -1 before the first."""
+
+        # The low-traffic mode of a healthy cluster (`heartbeats.py`).
         self.is_steady = False
-        """Nothing has changed or gone wrong for a while, so this node only sends heartbeats (`heartbeats.py`)."""
+        """Nothing has changed or gone wrong for a while, so this node only sends heartbeats."""
         self.disturbed_ms = myself.created_ms
+        """When something last changed or went wrong."""
         self.next_round_ms = 0
         """When a steady node sends its next heartbeats."""
         self.gossiped_ms = 0
@@ -132,7 +137,9 @@ class GossipCore:
 
     def disturb(self, now_ms: int) -> None:
         """Leave the low-traffic heartbeat mode, so that for a while all members get full-rate pings with gossip."""
-        self.is_steady, self.disturbed_ms, self.next_round_ms = False, now_ms, 0
+        self.is_steady = False
+        self.disturbed_ms = now_ms
+        self.next_round_ms = 0
 
     @property
     def handshake_timeout_ms(self) -> int:
@@ -199,7 +206,8 @@ class GossipCore:
         For `is_notice`, see `HandoverStatus.is_notice`.
         """
         if self.muted and not even_if_muted:
-            link.pongs_owed += link.is_inbound and kind is MessageType.PONG
+            if link.is_inbound and kind is MessageType.PONG:
+                link.pongs_owed += 1
             return
         receiver = link.member
         if not link.is_inbound and kind is not MessageType.PONG:
@@ -377,14 +385,13 @@ class GossipCore:
         own_address = self.myself.address
         if not self.learns_own_ip or not link.is_inbound or not link.local_ip:
             return
-        if (
-            own_address.ip
-            and not own_address.ip.startswith("127.")
-            and (sender is None or link.remote_ip != sender.address.ip)
-        ):
+        has_external_ip = bool(own_address.ip) and not own_address.ip.startswith("127.")
+        is_expected_sender = sender is not None and link.remote_ip == sender.address.ip
+        if has_external_ip and not is_expected_sender:
             return
-        remembered, self.own_ip_is_restored = self.own_ip_is_restored, False
-        if kind is MessageType.MEET or not own_address.ip or remembered:
+        was_restored = self.own_ip_is_restored
+        self.own_ip_is_restored = False
+        if kind is MessageType.MEET or not own_address.ip or was_restored:
             self.set_own_ip(link.local_ip)
 
     def set_own_ip(self, ip: str) -> None:

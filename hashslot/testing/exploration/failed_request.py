@@ -1,8 +1,11 @@
 """The faults in which each retry of one request fails, such as `failed-request`. Performs I/O: a file.
 
-The nodes close the connection on each arrival of the same request, and count those arrivals in a shared file. The fault
-must be over when the test sends that request itself, to check the result. So the test's thread ends it, by using up the
-count before its own request leaves.
+The nodes close the connection on each arrival of the same request, and count those arrivals in a shared file. They stop
+once the count has reached a limit.
+
+After the client has given up, the test often sends the same request itself to check the result, and that must succeed.
+The nodes cannot tell it from a retry, but this process can, by the call that sends it. Before such a call sends anything,
+`end` adds the whole limit to the count in the file, which ends the fault on all nodes at once.
 """
 
 import msgspec
@@ -47,7 +50,7 @@ class FailedRequest:
         """Let the request succeed from now on. Any thread may call this, at any time."""
         if self._request is not None:
             self._request = None
-            self._directory.add_match(_COUNTER, _ATTEMPTS_MAX)
+            self._directory.add_match(_COUNTER, _ATTEMPTS_MAX)  # No limit is higher.
 
     def is_failing_again(self) -> bool:
         """Return whether the fault still lasts, although the client has already given up once."""

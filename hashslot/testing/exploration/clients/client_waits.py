@@ -126,7 +126,7 @@ class EarlyTimeout:
         if read.timeout_s is None or read.task is None:
             return read.timeout_s is not None
         loop = read.task.get_loop()
-        if not hasattr(loop, "_scheduled"):  # The timers of a loop such as uvloop's are unknown.
+        if not _has_known_timers(loop):
             return False
         end = loop.time() + read.timeout_s + self._remaining_s
         return all(timer.when() > end for timer in self._list_other_timers(loop))
@@ -151,19 +151,18 @@ class EarlyTimeout:
         """Fire the event loop's earliest timer now, if it is a timeout for the task of `read` and due within `within_s`.
 
         The loop must be idle, no other task may be reading, and no other timer may be due during the rest of the block.
-        This runs in the loop's thread, and uses private attributes because asyncio has no public API for it.
+        This runs in the loop's thread.
         """
         loop = read.task.get_loop()
         is_only_reader = read in self._reads and all(other.task is read.task for other in self._reads)
-        if self._has_expired or not is_only_reader or getattr(loop, "_ready", True):
+        if self._has_expired or not is_only_reader or not _is_idle(loop):
             return
         timer = min(_list_timers(loop), default=None)
         if timer is None or timer.when() > loop.time() + within_s or not _is_timeout_of(timer, read.task):
             return
         if all(other is timer or other.when() > timer.when() + self._remaining_s for other in self._list_other_timers(loop)):
             self._has_expired = True
-            loop.call_soon(timer._callback, *timer._args)
-            timer.cancel()
+            _fire_now(loop, timer)
 
     def _wrap(self, owner: type, original: Method) -> Method:
         """Wrap `original`, the `read_response` method of the connection class `owner`, so that each read is tracked."""
@@ -208,6 +207,27 @@ def _get_timeout_s(connection: object, options: Mapping[str, object]) -> float |
     """Return the `socket_timeout` of `connection`, or None if a read with `options` does not disconnect after that time."""
     has_own_timeout = isinstance(options.get("timeout"), int | float) or options.get("disconnect_on_error") is False
     return None if has_own_timeout else getattr(connection, "socket_timeout", None)
+
+
+# asyncio's private attributes -----------------------------------------------------------------------------------------
+# asyncio has no public way to list or fire its timers. Only these functions use its internals. On a loop without them,
+# such as uvloop's, they report no timers and no idleness, and so the client waits for its real timeout.
+
+
+def _has_known_timers(loop: Any) -> bool:
+    """Return whether `_list_timers` sees all timers of the event `loop`."""
+    return hasattr(loop, "_scheduled")
+
+
+def _is_idle(loop: Any) -> bool:
+    """Return whether the event `loop` is known to have no callback that is ready to run."""
+    return not getattr(loop, "_ready", True)
+
+
+def _fire_now(loop: Any, timer: Any) -> None:
+    """Make the event `loop` run the callback of `timer` in its next iteration, instead of when it is due."""
+    loop.call_soon(timer._callback, *timer._args)
+    timer.cancel()
 
 
 def _list_timers(loop: Any) -> list[Any]:
