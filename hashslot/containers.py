@@ -42,18 +42,12 @@ class HashslotClusterContainer(ClusterEndpoint, DockerContainer):
 
     Args:
         image: The image name. `docker build -t hashslot -f deploy/Dockerfile .` builds it from a checkout.
-        shards: The number of shards. Defaults to 3, unless `target` fixes it.
-        nodes: The total number of nodes, instead of `shards`.
-        replicas: The number of replicas per primary. Defaults to 1, or to 0 with fewer than 3 shards or 6 nodes.
+        shards, nodes, replicas, password, settings, sync: As for `hashslot.Cluster`.
         apart: If True, each node gets its own container, which can be stopped, paused or disconnected from the network.
             By default one container runs all nodes.
-        password: The `requirepass` of all nodes, or "" for none.
-        settings: redis.conf settings for all nodes, such as `{"cluster-node-timeout": 1000}`.
-        sync: Whether replication is synchronous. Short for the setting `sync-eligible yes`.
         version: The Redis version to emulate, such as "7.2". Short for the setting `redis-version`.
         valkey_version: The Valkey version to emulate instead, such as "8.1". Short for the setting `valkey-version`.
-        target: A managed service whose restrictions apply, such as "elasticache", or the path of a target file.
-            The containers do not use TLS, even if the service does.
+        target: As for `hashslot.Cluster`, but the containers do not use TLS, even if the service does.
         rehearse: Whether to publish the control port, which takes the REHEARSE commands for faults, the clock and the
             reset. Not available with `apart`.
         network: The Docker network to join. With `apart`, one is created if none is given.

@@ -21,9 +21,12 @@ _VERBATIM = "\b\n"
 """Marks the examples of a help text, whose lines click does not wrap. The guides have examples, so the page omits these."""
 _SHARED_OPTIONS = {
     "Selection options": ("hashslot scale", "--port --dir"),
+    "Directory option": ("hashslot cluster check", "--dir"),
     "Confirmation options": ("hashslot scale", "--yes --dry-run"),
     "Size options": ("hashslot up", "--shards --replicas --nodes --setting --sync"),
-    "Migration options": ("hashslot cluster fix", "--allow-eviction --pipeline --migrate-timeout"),
+    "Resharding options": ("hashslot cluster reshard", "--method --allow-eviction --pipeline --migrate-timeout --replace"),
+    "Sweep options": ("hashslot simulate", "--shards --replicas --nodes --seed --seeds --out --figure"),
+    "Write filters": ("hashslot cluster history", "--match --command --args"),
 }
 """For each heading, a command that has the options, and their names."""
 _OptionHelp = tuple[str, str]
@@ -89,4 +92,4 @@ def render_page() -> str:
     shared = _list_shared_options(contexts)
     blocks = [block for heading, options in shared.items() for block in (f"## {heading}", format_definitions(options))]
     blocks += [block for context in contexts for block in _describe_command(context, shared)]
-    return join_page(_INTRODUCTION, [*blocks, "## hashslot-server", format_block(USAGE)])
+    return join_page(_INTRODUCTION, [*blocks, "## hashslot-server", format_block(USAGE.partition("\nExamples:")[0])])

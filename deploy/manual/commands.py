@@ -4,16 +4,18 @@ import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 
-from deploy.manual.markup import join_page
+from deploy.manual.markup import format_definitions, join_page
 from hashslot.node.assembly.node import COMMANDS
 from hashslot.node.base.version import MODULES_SINCE, NOT_IN_REDIS, parse_version
 from hashslot.node.protocol.registry import Command
+from hashslot.testing.control_port import SUBCOMMAND_HELP
 
 _INTRODUCTION = """
 # Redis commands
 
 These are the commands that a hashslot node accepts, and how they differ from Redis on purpose. They have the syntax of
 Redis's documentation, which `COMMAND DOCS` prints together with a summary.
+[hashslot's own](#hashslots-own-commands) come last.
 
 A command that Redis 6.2 lacks follows the first version that has it, which is what [version
 emulation](../compatibility.md#emulating-a-redis-version) goes by. The commands of modules count from Redis 8.0, although
@@ -31,6 +33,10 @@ _GROUPS = {
 """The heading for a command's prefix, such as `json` in JSON.GET, or else for its group."""
 _OWN_DIFFERENCES = {"Search": "../search.md", "Time series": "../time-series.md"}
 _DIFFERENCES = Path(__file__).with_name("differences.toml")
+_OWN_ORIGIN = "Not in Redis"
+_CONTROL_PORT_NOTE = (
+    "A test cluster's [control port](../test-other-languages.md#the-control-port) has these subcommands of REHEARSE:"
+)
 _OLDEST_EMULATED = (6, 2)
 _FIRST_VALKEY_ONLY = (9, 0)
 """Redis has no such version, so a command from it or a later one is Valkey's."""
@@ -50,7 +56,7 @@ def _describe_origin(command: Command, parent: Command) -> str:
         return f"Redis {major}.{minor}" if (major, minor) > _OLDEST_EMULATED else ""
     if command.valkey_since:
         return "Only Valkey {}.{}".format(*parse_version(command.valkey_since))
-    return "Not in Redis"
+    return _OWN_ORIGIN
 
 
 def _format_name(command: Command) -> str:
@@ -83,6 +89,15 @@ def read_differences() -> list[tuple[list[str], str]]:
     return [(names.split(", "), " ".join(text.split())) for names, text in differences.items()]
 
 
+def _describe_own_commands() -> Iterator[str]:
+    """Yield the section with the syntax and the summary of each command that neither Redis nor Valkey has."""
+    own = [command for command, parent in _list_commands() if _describe_origin(command, parent) == _OWN_ORIGIN]
+    yield "## hashslot's own commands"
+    yield format_definitions((command.syntax, command.summary) for command in own)
+    yield _CONTROL_PORT_NOTE
+    yield ", ".join(f"`{syntax}`" for syntax in SUBCOMMAND_HELP)
+
+
 def render_page() -> str:
     """Return the manual's page that lists the Redis commands and their deliberate differences, as Markdown."""
     groups: dict[str, list[tuple[Command, Command]]] = {heading: [] for heading in _GROUPS.values()}
@@ -90,13 +105,17 @@ def render_page() -> str:
         prefix, dot, _ = command.name.partition(".")
         groups[_GROUPS[prefix if dot else parent.group]].append((command, parent))
     blocks, differences = [], read_differences()
+    references: dict[str, str] = {}  # A difference that concerns several groups is printed once.
     for heading, members in groups.items():
         blocks += [f"## {heading}", *_format_names(members)]
         present = {_format_name(each) for member in members for each in member}
-        named = (([name for name in names if name in present], text) for names, text in differences)
-        lines = [f"- **{', '.join(names)}.** {text}" for names, text in named if names]
+        lines = []
+        for names, text in differences:
+            if own_names := ", ".join(name for name in names if name in present):
+                lines.append(f"- **{own_names}.** {references.get(text, text)}")
+                references.setdefault(text, f"As for {own_names} [above](#{heading.lower().replace(' ', '-')}).")
         if heading in _OWN_DIFFERENCES:
             lines.append(f"- The page on [{heading.lower()}]({_OWN_DIFFERENCES[heading]}) lists them.")
         if lines:
             blocks += ["Differences:", "\n".join(lines)]
-    return join_page(_INTRODUCTION, blocks)
+    return join_page(_INTRODUCTION, [*blocks, *_describe_own_commands()])

@@ -1,7 +1,8 @@
-"""Decide whether a cluster is healthy. All tools ask here.
+"""Decide whether a cluster is healthy.
 
 `up`, `status` and `cluster check` report the result of `judge_cluster`. `scale`, `restart`, `verify`, `experiment` and the
-lab wait until `list_obstacles` finds nothing.
+lab wait until `list_obstacles` finds nothing. The fixtures and containers need less, and use the predicates of
+`readiness.py`. The image's health check judges only its own node, with `phases.py`.
 """
 
 from collections.abc import Sequence

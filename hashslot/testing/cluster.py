@@ -34,8 +34,7 @@ class Cluster(ManagedServers):
 
     The first entries of `nodes` start as primaries and the rest as their replicas. Automatic failover is disabled, so
     the topology changes only when a method of this class changes it. Each failure method returns once all reachable
-    nodes know about the failure. Wherever a node is expected, a key can be passed instead: it stands for the primary
-    that currently serves that key.
+    nodes know about the failure.
 
     Args:
         shards: The number of shards. Defaults to 3, unless `target` fixes it.

@@ -55,7 +55,7 @@ _INFO = f"# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\n
 _OWN_FLAGS = {b"PARTITION": [b"KEEPCLIENTS", b"VANISH"], b"FAILOVER": [b"FORCE"]}
 """The flags that only one subcommand has. Elsewhere they are keys."""
 
-_HELP = {
+SUBCOMMAND_HELP = {
     "NODES": "Lists the nodes with their addresses and states. Elsewhere, a node is its port, host:port, ID or a key.",
     "KILL node [NOFAILOVER] [NOSAVE]": "Kills the node, and promotes a replica if it is a primary.",
     "PAUSE node [NOFAILOVER]": "Suspends the node, so that requests get no reply.",
@@ -197,7 +197,7 @@ class RehearseCommands:
         servers = self._servers
         match name, args[2:]:
             case b"HELP", []:
-                return format_subcommand_help("REHEARSE", _HELP)
+                return format_subcommand_help("REHEARSE", SUBCOMMAND_HELP)
             case b"NODES", []:
                 return [self._describe_node(node) for node in servers.nodes]
             case b"REPORT", []:

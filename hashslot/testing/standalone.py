@@ -19,17 +19,9 @@ class Server(ManagedServers):
 
     Args:
         port: The port to listen on. 0 picks a free port.
-        load: A function that receives a client and writes the initial data. `reset` restores this data.
-        password: The password that clients need.
-        tls: Whether clients connect with TLS, with generated certificates. By default, only if `target` needs it.
         unixsocket: The path of a Unix socket, or True for a temporary one. Clients and `url` then use it, and `port`
             still works.
-        follow_time: Whether the server's clock follows freezegun and time-machine.
-        version: The Redis version to behave as, from "6.2" to "8.8". Short for the setting `redis-version`.
-            For Valkey, pass a setting such as `valkey_version="8.1"` instead.
-        target: A managed service whose restrictions apply, such as "elasticache", or the path of a target file.
-        settings: redis.conf settings, such as `{"maxmemory": "100mb"}`.
-        **more: Further settings, with underscores for hyphens: `maxclients=100`, `appendonly=True`.
+        load, password, tls, follow_time, version, target, settings, **more: As for `Cluster`.
 
     Raises: TypeError for an unknown option. NotStarted from `start` or the `with` statement if the server cannot be
         started, and from other methods if it is not running.

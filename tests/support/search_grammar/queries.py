@@ -43,7 +43,7 @@ class Difference(Enum):
     EMPTY = '`""`'
     BRACES = "braces"
     NESTED_NEGATION = "`x (y -z|w)`"
-    ATTRIBUTE = "Attributes"
+    ATTRIBUTE = "invalid query attributes"
     DOUBLE_NEGATION = "`- -(x|~y)` beside GEO"
     LITERAL_STAR = "`*?` on a literal `*`"
 
