@@ -25,6 +25,8 @@ from tests.support.simulated.world import INSTALLATION
 __all__ = ["good", "six_nodes"]
 
 pytest_plugins = ["tests.support.determinism"]
+# Hypothesis opts out of this. A nested run in this process would then warn that it cannot rewrite the imported module.
+pytest.register_assert_rewrite("hypothesis")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
