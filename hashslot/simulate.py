@@ -22,7 +22,7 @@ from hashslot.simulation.bus_traffic import measure_bus_traffic
 from hashslot.simulation.cluster import SimulatedCluster as Cluster
 from hashslot.simulation.key_lists import wrap_key_lists
 from hashslot.simulation.keys import KeySource, load_key_weights, wrap_key_source
-from hashslot.simulation.placement import place_keys
+from hashslot.simulation.placement import measure_chance_imbalance, place_keys
 from hashslot.simulation.slot_layout import SlotLayout
 from hashslot.simulation.values import ScenarioError, resolve_name
 from hashslot.sweeps.report import Report
@@ -68,6 +68,7 @@ __all__ = [
     "key_slot",
     "load_key_weights",
     "measure_bus_traffic",
+    "measure_chance_imbalance",
     "place_keys",
     "resolve_name",
     "wrap_key_source",

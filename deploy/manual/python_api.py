@@ -78,7 +78,9 @@ _FACTORIES = (
 _SIMULATED_MEMBERS = (
     "time_ms run run_until_served kill power_off restart start pause partition lag slow lose failover heal figures"
 )
-_SCENARIO_HELPERS = "resolve_name key_slot measure_bus_traffic wrap_key_source load_key_weights place_keys"
+_SCENARIO_HELPERS = (
+    "resolve_name key_slot measure_bus_traffic wrap_key_source load_key_weights place_keys measure_chance_imbalance"
+)
 _SIGNATURE_WIDTH = 100
 
 

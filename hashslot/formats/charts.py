@@ -265,18 +265,23 @@ def _draw_time_series(line: TimedLine, index: int, x_axis: ChartAxis, y_axis: Ch
 
 
 def draw_bar_chart(
-    title: str, x_label: str, y_label: str, groups: Sequence[str], bars: Mapping[str, Sequence[float | ValueSpread | None]]
-) -> str:
+    title: str, x_label: str, y_label: str, groups: Sequence[str], bars: Mapping[str, Sequence[float | ValueSpread | None]],
+    bands: Sequence[tuple[float, float]] = (),
+) -> str:  # fmt: skip
     """Return an SVG chart of grouped bars, labelled with their values.
 
-    `bars` maps each series to one value per group, or None for no bar. A spread also gets an error bar.
+    `bars` maps each series to one value per group, or None for no bar. A spread also gets an error bar. `bands` has a
+    range of values to shade behind each group.
     """
     canvas = ChartCanvas(title, list(bars) if len(bars) > 1 else [])
     values = [number for row in bars.values() for value in row if value is not None for number in _to_spread(value)]
-    axis = ChartAxis([0.0, *values], canvas.bottom, canvas.top, from_zero=True)
+    axis = ChartAxis([0.0, *values, *(high for _, high in bands)], canvas.bottom, canvas.top, from_zero=True)
     canvas.draw_y_axis(axis, y_label)
     group_width = (WIDTH - RIGHT - LEFT) / len(groups)
     width = min(60.0, group_width * 0.84 / len(bars))
+    for index, (low, high) in enumerate(bands):
+        outline = f"M{LEFT + group_width * index:.1f} {axis.to_pixel(low):g}V{axis.to_pixel(high):g}h{group_width:.1f}"
+        canvas.parts.append(f'<path d="{outline}V{axis.to_pixel(low):g}z" fill="#8885"/>')
     for index, group in enumerate(groups):
         middle = LEFT + group_width * (index + 0.5)
         canvas.parts.append(svg_text(middle, canvas.bottom + 18, group, ' text-anchor="middle"'))
@@ -286,6 +291,14 @@ def draw_bar_chart(
                 canvas.parts += _draw_bar(_to_spread(value), x, width, axis, COLOURS[series_index % len(COLOURS)])
     canvas.draw_x_axis(x_label)
     return canvas.render_svg()
+
+
+def stack_charts(upper: str, lower: str) -> str:
+    """Return one SVG document with the chart `upper` above the chart `lower`."""
+    upper_height, lower_height = (int(chart.split('"')[3].split()[-1]) for chart in (upper, lower))  # From the viewBox.
+    head = upper.partition("\n")[0].replace(f' {upper_height}"', f' {upper_height + lower_height}"', 1)
+    upper_parts, lower_parts = upper.splitlines()[1:-1], lower.splitlines()[2:-1]
+    return "\n".join([head, *upper_parts, f'<g transform="translate(0 {upper_height})">', *lower_parts, "</g></svg>\n"])
 
 
 def _to_spread(value: float | ValueSpread) -> ValueSpread:

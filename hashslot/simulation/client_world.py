@@ -4,6 +4,7 @@ from bisect import bisect
 from collections import Counter
 from collections.abc import Iterable
 from itertools import accumulate
+from math import inf
 from random import Random
 from typing import Any
 
@@ -15,6 +16,7 @@ from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.simulation.hosts import SimulatedHost
 from hashslot.simulation.network import NetworkFaults, random_below
+from hashslot.simulation.numbered_writes import get_history
 from hashslot.simulation.timeline import TimelineRecorder
 from hashslot.simulation.values import (
     Duration,
@@ -28,6 +30,8 @@ from hashslot.simulation.world import World
 
 MAX_NODES = 1000
 MAX_WRITE_RATE = 10_000
+_MIN_OUTAGE_MS = 100
+_MIN_OUTAGE_WRITES = 3
 
 
 class ClientWorld(World):
@@ -81,7 +85,9 @@ class ClientWorld(World):
         self._needlessly_replaced: list[SimulatedHost] = []
         self._start_hosts(nodes, replicas, zones)
         self._started_ms = self.now_ms
-        self.recorder: TimelineRecorder | None = TimelineRecorder(self, writes) if record_timeline else None
+        self.min_outage_ms = max(_MIN_OUTAGE_MS, _MIN_OUTAGE_WRITES * 1000 / writes) if writes else inf
+        """The shortest gap between a shard's acknowledgements that counts as an outage."""
+        self.recorder: TimelineRecorder | None = TimelineRecorder(self) if record_timeline else None
         self._client_random = Random(f"{seed} clients")
         self._wait_replicas = wait
         self._writes_per_second = writes * self.primary_count
@@ -261,36 +267,48 @@ class ClientWorld(World):
         """Return the longest time so far without an acknowledged write to `shard` (counted from 0)."""
         return max(self._longest_gap_ms[shard], self.now_ms - self._last_ack_ms[shard])
 
-    def count_lost_writes(self) -> int:
-        """Return the number of acknowledged writes that are missing on their shard's current primary."""
-        return len(self.find_lost_writes())
+    def has_recovered(self, shard: int) -> bool:
+        """Return whether `shard` has a primary that serves its clients, and that is not withholding its replies."""
+        hosts = [host for host in self._list_running_hosts(shard) if host.paused_events is None]
+        slot = self._first_slots[shard]
+        if not any(host.cluster.ok and host.cluster.served_slots[slot] and self._can_clients_reach(host) for host in hosts):
+            return False
+        retransmission_ms = self.timeout_ms if self.network.faults.loss else 0
+        return self.now_ms - self._last_ack_ms[shard] < max(self.min_outage_ms, retransmission_ms)
+
+    def _list_running_hosts(self, shard: int) -> list[SimulatedHost]:
+        """Return the hosts of `shard` that have a copy of its data. A simulated node keeps none on disk."""
+        return [host for host in self.hosts[shard :: self.primary_count] if host.running]
+
+    def _find_surviving_copy(self, shard: int) -> list[int]:
+        """Return the writes with which `shard` goes on once all faults have ended.
+
+        Those are the writes of its latest primary. If that has stopped or restarted, they are the best remaining copy.
+        """
+        hosts = self._list_running_hosts(shard)
+        primaries = [host for host in self.hosts[shard :: self.primary_count] if host.cluster.myself.owns_slots]
+        latest = max(primaries, key=lambda host: host.cluster.myself.config_epoch, default=None)
+        if latest in hosts and latest.cluster.is_confirmed:
+            return latest.writes
+        copies = [host.list_received_writes() for host in hosts]
+        return max(copies, key=lambda writes: (get_history(writes), len(writes)), default=[])
 
     def find_lost_writes(self) -> list[int]:
-        """Return the acknowledged writes that are missing on their shard's current primary.
+        """Return the acknowledged writes that will be missing even after all faults have ended."""
+        kept = set[int]().union(*map(self._find_surviving_copy, range(self.primary_count)))
+        return [value for value in self.acknowledged if value not in kept]
 
-        If several running primaries claim a shard, the one with the highest config epoch counts.
-        """
-        owners: dict[int, SimulatedHost] = {}
-        for host in self.hosts:
-            if host.running and host.cluster.myself.is_primary:
-                bits = host.cluster.slotmap.bits(host.id)
-                epoch = host.cluster.myself.config_epoch
-                for shard, first in enumerate(self._first_slots):
-                    other = owners.get(shard)
-                    if bits >> first & 1 and (other is None or other.cluster.myself.config_epoch < epoch):
-                        owners[shard] = host
-        stored = {shard: set(host.writes) for shard, host in owners.items()}
-        empty = set[int]()
-        return [value for value in self.acknowledged if value not in stored.get(self._find_shard(value), empty)]
-
-    def compute_metrics(self) -> dict[str, float]:
+    def compute_metrics(self) -> dict[str, Any]:
         """Return the metrics that `SimulatedCluster.figures` describes."""
         if not self._writes_per_second:
             return {}
-        return {
-            "without_owner_ms": max(map(self.longest_outage_ms, range(self.primary_count))),
+        outages_ms = [self.longest_outage_ms(shard) for shard in range(self.primary_count)]
+        down = {shard for shard in range(self.primary_count) if not self.has_recovered(shard)}
+        lost = set(self.find_lost_writes())
+        metrics: dict[str, Any] = {
+            "without_owner_ms": max(outages_ms),
             "acknowledged": len(self.acknowledged),
-            "lost": self.count_lost_writes(),
+            "lost": len(lost),
             "unknown": self.unknown,
             "refused": self.refused,
             **{
@@ -299,7 +317,13 @@ class ClientWorld(World):
                 if self._write_latencies_ms
             },
             "needless_failovers": self._count_needless_failovers(),
+            "unreachable": sum(value not in lost and self._find_shard(value) in down for value in self.acknowledged),
+            "recovered": not down,
         }
+        for shard, outage_ms in enumerate(outages_ms):
+            noticeable_ms = outage_ms if outage_ms >= self.min_outage_ms else 0
+            metrics[f"shard{shard + 1}_outage_ms"] = None if shard in down else noticeable_ms
+        return metrics
 
 
 def _find_percentile(counts: Counter[float], percent: int) -> float:

@@ -33,6 +33,10 @@ class SimReplicationLink:
         self.primary = primary
         self.replica = replica
         self.log = primary.writes
+        self._arrived_count = 0
+        """How many writes of `log` have reached the replica's host."""
+        self._is_cut = False
+        """Whether the primary's host has lost power, so that the rest of `log` will never arrive."""
         self._connection = SimConnection(
             ConnectionEnd(primary, 0, incarnation=primary.incarnation),
             ConnectionEnd(replica, 0, incarnation=replica.incarnation),
@@ -54,6 +58,12 @@ class SimReplicationLink:
     def _is_current(self) -> bool:
         """Whether the replica still replicates over this link. False once it is promoted or follows another primary."""
         return self.replica.stream is self and self.replica.following[0] == self.primary.id
+
+    def list_pending_writes(self) -> list[int]:
+        """Return the writes that the replica has yet to apply, because they are in flight or it is paused or lagging."""
+        if not self._is_current or self._connection.b.incarnation != self.replica.incarnation:
+            return []
+        return self.log[len(self.replica.writes) : self._arrived_count if self._is_cut else None]
 
     def send(self) -> None:
         """Send the primary's write log over the simulated network. On arrival, the replica applies the writes that it
@@ -84,6 +94,7 @@ class SimReplicationLink:
 
     def drop_in_flight(self) -> None:
         """Discard the data in flight to the replica, because the primary's host has lost power."""
+        self._is_cut = True
         if self._connection.b.in_flight is not None:
             self._connection.b.in_flight.clear()
 
@@ -92,8 +103,17 @@ class SimReplicationLink:
 
         The message has no content: `action` is called when the other host receives it.
         """
-        receive = self.replica.receive_stream if source is self._connection.a else self.primary.receive
-        self.primary.world.network.transmit_reliably(self._connection, source, lambda _: receive(action))
+        sent_count = len(self.log)
+
+        def deliver(_: ConnectionEnd) -> None:
+            """Hand the message to the host at the other end."""
+            if source is self._connection.a:
+                self._arrived_count = sent_count
+                self.replica.receive_stream(action)
+            else:
+                self.primary.receive(action)
+
+        self.primary.world.network.transmit_reliably(self._connection, source, deliver)
 
     def _apply_log(self, until: int) -> None:
         """Apply to the replica those of the primary's first `until` writes that it lacks.
@@ -217,6 +237,10 @@ class SimulatedHost(ServingNode):
             self.receive(action)
 
     # Data ---------------------------------------------------------------------------------------------------------
+
+    def list_received_writes(self) -> list[int]:
+        """Return the data that this running node has once it has read all that its primary has sent."""
+        return self.writes + (self.stream.list_pending_writes() if self.stream else [])
 
     def get_slot(self, value: int) -> int:
         """Return the hash slot of a simulated client write, which is encoded in its integer `value` (modulo 16384)."""

@@ -5,9 +5,12 @@ Every built-in scheme hashes only a key's hash tag, if it has one, so that tagge
 
 from abc import ABC, abstractmethod
 from bisect import bisect
-from collections.abc import Callable, Iterable, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cached_property, lru_cache
 from hashlib import blake2b
+from math import sqrt
+from random import Random
 
 from hashslot.cluster.slots import hash_tag, key_slot
 from hashslot.gossip.ids import NodeId
@@ -19,6 +22,9 @@ from hashslot.simulation.values import ScenarioError, resolve_name
 VIRTUAL_NODES = 160
 """The number of points that each node has on the ring, as in Ketama."""
 MAX_RING_POINTS = 2_000_000
+_CHANCE_TRIALS = 400
+_CHANCE_TAGS = 200
+"""This many of the heaviest tags are placed one by one. The sum of the others on a node is close to normal."""
 _MASK = (1 << 64) - 1
 
 
@@ -240,6 +246,31 @@ def place_keys(
     for node in remove:
         placement.remove(node)
     return placement.place(_hash_keys(tuple(keys)))
+
+
+def measure_chance_imbalance(weights: Mapping[bytes, float], nodes: int) -> tuple[float, float]:
+    """Return the 5th and 95th percentile of the busiest node's load over the mean, if each hash tag gets a random node.
+
+    Schemes whose results lie in this range differ only by luck. `weights` has the load of each key.
+    """
+    tags = defaultdict[bytes, float](float)
+    for key, weight in weights.items():
+        tags[hash_tag(key)] += weight
+    ordered = sorted(tags.values(), reverse=True)
+    heavy, light = ordered[:_CHANCE_TAGS], ordered[_CHANCE_TAGS:]
+    light_total, total = sum(light), sum(ordered)
+    deviation = sqrt(sum(weight * weight for weight in light) / nodes)
+    random = Random(0)
+    ratios = []
+    for _ in range(_CHANCE_TRIALS):
+        noise = [random.gauss(0, deviation) for _ in range(nodes)]
+        base = (light_total - sum(noise)) / nodes
+        loads = [base + each for each in noise]
+        for node, weight in zip(random.choices(range(nodes), k=len(heavy)), heavy, strict=True):
+            loads[node] += weight
+        ratios.append(max(loads) * nodes / total)
+    ratios.sort()
+    return round(ratios[_CHANCE_TRIALS // 20], 3), round(ratios[-_CHANCE_TRIALS // 20], 3)
 
 
 def _create_scheme(

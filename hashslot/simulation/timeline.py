@@ -17,9 +17,6 @@ _NODE_ID = re.compile(r"\b([0-9a-f]{40})\b(?: \(\w*\))?")
 _RECORDED_LEVELS = (Level.NOTICE, Level.WARNING)
 ELECTION_WON, ACKNOWLEDGES = "Failover election won", "acknowledges"
 """How the events for a won election and for lost writes begin."""
-_MIN_SILENCE_MS = 100
-_MIN_SILENCE_WRITES = 3
-"""A gap between acknowledgements counts only if it is `_MIN_SILENCE_MS` long, and this many writes were due in it."""
 
 SERVES, STOPPED, EMPTY = "serves slots", "cluster down", "no slots"
 REPLICA, PAUSED, DOWN = "replica", "paused", "down"
@@ -51,7 +48,7 @@ class Timeline:
     silences: dict[str, list[tuple[int, int]]] = field(default_factory=dict)
     """For each host, the (start, end) times in ms between which it serves slots but acknowledges no write."""
     lost_writes: dict[str, list[int]] = field(default_factory=dict)
-    """For each host, the times in ms at which it acknowledged the writes that are missing at the end."""
+    """For each host, the times in ms at which it acknowledged the writes that are lost."""
 
     def merge_events(self, major: bool | None = None) -> list[tuple[int, list[str], str]]:
         """Return the (time in ms, hosts, text) of the events in order, merging those that differ only in their host.
@@ -79,10 +76,9 @@ def _describe_lost_writes(times: Sequence[int]) -> str:
 class TimelineRecorder:
     """Records the log lines and host states of `cluster` by installing its `watch` and `after_step` hooks."""
 
-    def __init__(self, cluster: ClientWorld, writes: int = 0) -> None:
-        """Start recording `cluster`, whose clients send `writes` writes per second to each shard."""
+    def __init__(self, cluster: ClientWorld) -> None:
+        """Start recording `cluster`."""
         self._cluster = cluster
-        self._writes = writes
         self._acknowledgements: dict[int, tuple[str, int]] = {}
         """For each acknowledged write, the host that acknowledged it and when."""
         self._partitioned_pairs: set[frozenset[str]] = set()
@@ -106,13 +102,12 @@ class TimelineRecorder:
             if value in self._acknowledgements:
                 name, time_ms = self._acknowledgements[value]
                 timeline.lost_writes.setdefault(name, []).append(time_ms)
-        if self._writes:
-            timeline.silences = {name: spans for name in timeline.lanes if (spans := self._find_silences(name))}
+        timeline.silences = {name: spans for name in timeline.lanes if (spans := self._find_silences(name))}
         return timeline
 
     def _find_silences(self, name: str) -> list[tuple[int, int]]:
         """Return the (start, end) times between which the host `name` serves slots but acknowledges no write."""
-        shortest_ms = max(_MIN_SILENCE_MS, _MIN_SILENCE_WRITES * 1000 / self._writes)
+        shortest_ms = self._cluster.min_outage_ms
         times = [time_ms for host, time_ms in self._acknowledgements.values() if host == name]
         spans = []
         for (since_ms, state), (until_ms, _) in pairwise([*self.timeline.lanes[name], (self.timeline.length_ms, "")]):

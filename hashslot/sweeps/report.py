@@ -9,7 +9,8 @@ from dataclasses import dataclass
 from statistics import median
 from typing import Any
 
-from hashslot.formats.charts import ChartLine, ValueSpread, draw_bar_chart, draw_line_chart
+from hashslot.cluster.slots import format_range, slots_to_ranges
+from hashslot.formats.charts import ChartLine, ValueSpread, draw_bar_chart, draw_line_chart, stack_charts
 from hashslot.formats.tables import format_table
 from hashslot.simulation.timeline_chart import draw_timeline_chart
 from hashslot.simulation.values import ScenarioError, format_heading, format_label, format_name, format_value, resolve_name
@@ -19,6 +20,13 @@ _MIN_MS_FOR_SECONDS = 2000
 """An axis in milliseconds that reaches this value is drawn in seconds."""
 _MIN_RATE_FOR_THOUSANDS = 50_000
 _THROUGHPUT_LABEL = "served per second"
+_OUTAGE = "without_owner_ms"
+_SHARD_OUTAGE = re.compile(r"shard(\d+)_outage_ms")
+_RECOVERY_METRICS = ("unreachable", "recovered")
+_NOT_RECOVERED = "not recovered"
+_RECOVERY_NOTE = (
+    "A shard that is down still holds its unreachable writes. End the fault, or let the run last longer, to see its outage."
+)
 
 
 @dataclass(frozen=True)
@@ -85,6 +93,26 @@ class Report:
         lowest, middle, highest = map(format_value, self._summarize(metric, runs))
         return middle if lowest == highest else f"{middle} ({lowest} to {highest})"
 
+    def _format_metric(self, metric: str, runs: list[ScenarioRun]) -> str:
+        """Return the table cell of `metric` for `runs`. An outage that has not ended is counted, and not measured."""
+        ended = [run for run in runs if not _is_unfinished(metric, run)]
+        if not ended:
+            return _NOT_RECOVERED
+        text = self._format_spread(metric, ended)
+        return text if len(ended) == len(runs) else f"{text}; {len(runs) - len(ended)} {_NOT_RECOVERED}"
+
+    def _describe_recovery(self) -> str:
+        """Return a sentence about the runs that ended while a shard was down, or "" if there are none."""
+        down = [run for run in self.runs if _is_unfinished(_OUTAGE, run)]
+        if not down:
+            return ""
+        if len(self.runs) == 1:
+            return "The cluster had not recovered when the run ended."
+        shared = [name for name in self.swept if len({run.parameters[name] for run in down}) == 1]
+        values = "".join(f" ({format_legend_value(name, down[0].parameters[name])})" for name in shared)
+        count = f"{len(down)} of {len(self.runs)} runs{values}"
+        return f"The cluster had not recovered at the end of {count}, whose outage is not shown."
+
     def _group_runs(self) -> dict[tuple[Any, ...], list[ScenarioRun]]:
         """Group the runs that differ only in their seed, keyed by the values of the parameters that vary between runs."""
         grouped: dict[tuple[Any, ...], list[ScenarioRun]] = {}
@@ -100,7 +128,27 @@ class Report:
         assignments = [f"{format_name(name)}={value}" for name, value in fixed.items() if value]
         headings, rows = self.table()
         table = format_table(headings, rows, right=headings[1:])
-        return "\n".join([self.scenario.question, " ".join([*assignments, self.seeds]), table])
+        parts = [self.scenario.question, " ".join([*assignments, self.seeds]), table]
+        if shard_rows := self._list_shard_outages():
+            headings = [*map(format_heading, self.swept), "shards", format_heading(_OUTAGE)]
+            parts += ["", format_table(headings, shard_rows, right=headings[-1:])]
+        if recovery := self._describe_recovery():
+            parts += [recovery, _RECOVERY_NOTE]
+        return "\n".join(parts)
+
+    def _list_shard_outages(self) -> list[list[str]]:
+        """Return a row for each set of shards with the same outage, in the groups of runs whose shards differ."""
+        rows = []
+        for values, runs in self._group_runs().items():
+            shards: dict[str, list[int]] = {}
+            for match in filter(None, map(_SHARD_OUTAGE.fullmatch, runs[0].figures)):
+                shards.setdefault(self._format_metric(match[0], runs), []).append(int(match[1]))
+            if len(shards) > 1:
+                rows += [
+                    [*map(format_value, values), ", ".join(map(format_range, slots_to_ranges(numbers))), cell]
+                    for cell, numbers in shards.items()
+                ]
+        return rows
 
     def table(self) -> tuple[list[str], list[list[str]]]:
         """Return the column headings and the rows of the results table, with one row per combination of parameter values.
@@ -108,12 +156,14 @@ class Report:
         A cell shows a metric's median over the seeds, and its range if it varies. A single run gets one (metric, value)
         row per metric instead.
         """
-        names = self.figures
+        names = [name for name in self.figures if not _SHARD_OUTAGE.fullmatch(name)]
+        if _OUTAGE in names and not self._describe_recovery():
+            names = [name for name in names if name not in _RECOVERY_METRICS]
         if len(self.runs) == 1:
-            return ["metric", "value"], [[format_label(name), format_value(self.runs[0].figures[name])] for name in names]
+            return ["metric", "value"], [[format_label(name), self._format_metric(name, self.runs)] for name in names]
         rows = []
         for values, runs in self._group_runs().items():
-            cells = [self._format_spread(name, runs) for name in names]
+            cells = [self._format_metric(name, runs) for name in names]
             rows.append([*map(format_value, values), *cells])
         return [*map(format_heading, self.swept), *map(format_heading, names)], rows
 
@@ -155,25 +205,36 @@ class Report:
 
         Raises: ScenarioError if there is no such metric.
         """
-        title = f"{self.scenario.question} ({self.seeds})"
+        title = f"{self.scenario.question} ({self.seeds})\n{self._describe_recovery()}"
         if len(self.runs) == 1 and self.runs[0].timeline is not None and not figure:
             return draw_timeline_chart(title, self.runs[0].timeline)
         metric = figure or self.scenario.chart.y or (self.figures[0] if self.figures else "")
         if not metric:
             raise ScenarioError("There is no metric to plot. Return one from the scenario, such as {'gap_ms': 12}.")
-        return self._draw_metric(title, resolve_name(metric, self.figures, "metric"))
+        metric = resolve_name(metric, self.figures, "metric")
+        chart = self._draw_metric(title, metric)
+        if not figure and self.scenario.chart.below in self.figures:
+            return stack_charts(chart, self._draw_metric("", self.scenario.chart.below))
+        return chart
 
     def _draw_metric(self, title: str, metric: str) -> str:
         """Return an SVG chart of `metric`: lines if the parameter on the x-axis is numeric, and otherwise bars."""
         x = self._choose_x_parameter()
         xs: list[Any] = list(dict.fromkeys(run.parameters[x] if x else "" for run in self.runs))
-        y_label, y_unit = _choose_unit(self._format_label(metric), collect_values(metric, self.runs))
+        ended = [run for run in self.runs if not _is_unfinished(metric, run)]
+        if not ended:
+            no_bars = {"": [None] * len(xs)}
+            return draw_bar_chart(title, self._format_label(x), self._format_label(metric), list(map(str, xs)), no_bars)
+        y_label, y_unit = _choose_unit(self._format_label(metric), collect_values(metric, ended))
         if _are_booleans(collect_values(metric, self.runs)):
             y_label += ", % of runs"
         summaries = {
             name: {x_value: self._summarize(metric, runs, y_unit) for x_value, runs in row.items()}
             for name, row in self._group_into_series(metric, x).items()
         }
+        chance = self._find_chance_ranges(metric, x)
+        if chance:
+            title += " Random placement gives a result in the marked range 9 times out of 10."
         if all(isinstance(value, int | float) for value in xs) and len(xs) > 1:
             x_label, x_unit = _choose_unit(self._format_label(x), xs)
             lines = [
@@ -181,9 +242,23 @@ class Report:
                 for name, row in summaries.items()
             ]
             lines += self._list_reference_lines(metric, x, y_unit)
+            for index, name in enumerate(("by chance, from", "to") if chance else ()):
+                points = [(at / x_unit, ends[index], ends[index], ends[index]) for at, ends in sorted(chance.items())]
+                lines.append(ChartLine(name, points, is_calculated=True))
             return draw_line_chart(title, x_label, y_label, lines, is_linear=needs_linear_axis(y_label))
         bars = {name: [row.get(at) for at in xs] for name, row in summaries.items()}
-        return draw_bar_chart(title, self._format_label(x) if x else "", y_label, [str(x_value) for x_value in xs], bars)
+        x_label = self._format_label(x) if x else ""
+        return draw_bar_chart(title, x_label, y_label, list(map(str, xs)), bars, [chance[at] for at in xs if at in chance])
+
+    def _find_chance_ranges(self, metric: str, x: str) -> dict[Any, tuple[float, float]]:
+        """Return the range of `metric` that chance explains, for each value of `x`. It is empty unless all series agree."""
+        names = (f"{metric}_by_chance_low", f"{metric}_by_chance_high")
+        ranges: dict[Any, tuple[float, float]] = {}
+        for runs in self._group_runs().values() if set(names) <= set(self.figures) else ():
+            low, high = (median(collect_values(name, runs)) for name in names)
+            if ranges.setdefault(runs[0].parameters.get(x, ""), (low, high)) != (low, high):
+                return {}
+        return ranges
 
     def _list_reference_lines(self, metric: str, x: str, unit: int) -> list[ChartLine]:
         """Return the calculated lines to draw beside `metric`, in `unit`, over the parameter `x`. A simulation has none."""
@@ -198,7 +273,7 @@ class Report:
         others = sorted((name for name in self.swept if name != x), key=lambda name: name != self.scenario.chart.by)
         series: dict[str, dict[Any, list[ScenarioRun]]] = {}
         for run in self.runs:
-            if run.figures.get(metric) is not None:
+            if run.figures.get(metric) is not None and not _is_unfinished(metric, run):
                 legend = ", ".join(format_legend_value(name, run.parameters[name]) for name in others)
                 series.setdefault(legend or format_label(metric), {}).setdefault(run.parameters.get(x, ""), []).append(run)
         return series
@@ -221,6 +296,13 @@ class Report:
 def collect_values(metric: str, runs: Iterable[ScenarioRun]) -> list[Any]:
     """Return the values of `metric` in those `runs` that have one."""
     return [value for run in runs if (value := run.figures.get(metric)) is not None]
+
+
+def _is_unfinished(metric: str, run: ScenarioRun) -> bool:
+    """Return whether `metric` is an outage that had not ended when the simulated `run` did."""
+    if metric not in run.figures or run.figures.get("recovered", True):
+        return False
+    return metric == _OUTAGE or (run.figures[metric] is None and _SHARD_OUTAGE.fullmatch(metric) is not None)
 
 
 def _escape_formula(value: Any) -> Any:

@@ -43,12 +43,13 @@ _EXAMPLE = 'def scenario(cluster):\n    cluster.kill("p1")\n    cluster.run("5s"
 class ChartSpec:
     """The contents of a chart: the metric `y` over the parameter `x`, with one series per value of `by`.
 
-    An empty string picks a default.
+    An empty string picks a default. The metric `below` gets a second chart under the first.
     """
 
     y: str = ""
     x: str = ""
     by: str = ""
+    below: str = ""
 
 
 @dataclass(frozen=True, slots=True)

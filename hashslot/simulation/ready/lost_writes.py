@@ -2,13 +2,22 @@
 
 Clients write continuously while p1 fails. Then all faults are healed, and every acknowledged write is looked up on the
 current owner of its slot. With `wait=1`, a write counts as acknowledged only once a replica has confirmed it. With
-fault="all killed", p1 dies together with its replica, and all data in their memory is lost.
+fault="all killed", p1 dies together with its replica, and all data in their memory is lost. With
+fault=power-off-zone, the zone of p1 loses power. It is one of three, unless you set `zones`.
 """
+
+from typing import Any
 
 from hashslot.simulate import Cluster, ScenarioError
 
 CHART = {"y": "lost", "x": "fault", "by": "wait"}
 FAULTS = ("kill", "power-off", "pause", "partition", "partition with replica")
+
+
+def select_parameters(values: dict[str, list[Any]], given: set[str]) -> None:
+    """Default to three zones if a fault among the parameter `values` affects a zone."""
+    if "zones" not in given and "power-off-zone" in values["fault"]:
+        values["zones"] = [3]
 
 
 def scenario(
@@ -34,10 +43,12 @@ def scenario(
         cluster.partition(["p1"], lasts=3 * timeout_ms, clients=False)
     elif fault == "partition with replica":
         cluster.partition(["p1", "r1"], lasts=3 * timeout_ms, clients=False)
+    elif fault == "power-off-zone":
+        cluster.power_off("zone-1")
     elif fault == "all killed":
         cluster.kill("p1, r1")
     else:
-        raise ScenarioError(f"Unknown fault {fault!r}. Choose from: {', '.join(FAULTS)}, all killed.")
+        raise ScenarioError(f"Unknown fault {fault!r}. Choose from: {', '.join(FAULTS)}, power-off-zone, all killed.")
     cluster.run(4 * timeout_ms)
     cluster.heal()
     cluster.run(2 * timeout_ms)

@@ -2,7 +2,8 @@
 
 `scheme` is slots, ring (consistent hashing with `vnodes` virtual nodes per node), rendezvous, jump, modulo, or
 FILE.py:FUNCTION, a function that receives a key and the names of all nodes and returns one of the names.
-Each seed draws another ring.
+Each seed draws another ring. With few large tags or hot keys, a scheme's balance is mostly luck, so the results include
+the range that random placement gives.
 
 `keys` is uniform, zipf, tagged, FILE.py:FUNCTION (a function that returns keys), or a source of `hashslot plan`, such as
 a MONITOR log, a list of keys or an RDB file. `count` is the number of keys to generate.
@@ -15,9 +16,16 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from hashslot.simulate import KeySource, ScenarioError, load_key_weights, place_keys, wrap_key_source
+from hashslot.simulate import (
+    KeySource,
+    ScenarioError,
+    load_key_weights,
+    measure_chance_imbalance,
+    place_keys,
+    wrap_key_source,
+)
 
-CHART = {"y": "largest_over_mean", "x": "keys", "by": "scheme"}
+CHART = {"y": "largest_over_mean", "x": "keys", "by": "scheme", "below": "moved_by_new_node_percent"}
 GENERATED_KEY_SETS = ("uniform", "zipf", "tagged")
 SCHEMES = ("slots", "ring", "rendezvous", "jump", "modulo")
 
@@ -69,10 +77,13 @@ def scenario(
         loads[node] += weights[key]
     grown = place(names, add=["new"])
     shrunk = place(names, remove=[names[nodes // 2]])
+    lucky, unlucky = measure_chance_imbalance(weights, nodes)
     metrics: dict[str, Any] = {
         "largest_over_mean": round(max(loads.values()) * nodes / sum(loads.values()), 4),
         "moved_by_new_node_percent": _percent_moved(before, grown),
         "moved_by_lost_node_percent": _percent_moved(before, shrunk),
+        "largest_over_mean_by_chance_low": lucky,
+        "largest_over_mean_by_chance_high": unlucky,
     }
     if start:
         metrics["moved_from_start_percent"] = _measure_resize(place, start, nodes)

@@ -6,6 +6,7 @@ import re
 import signal
 from functools import partial
 from statistics import mean, median
+from xml.etree import ElementTree
 
 import numpy
 import pandas
@@ -53,6 +54,22 @@ def test_seeds_draw_rings_that_match_the_theory():
     rows = simulate.run("placement", scheme="ring", vnodes=1, seeds=300, jobs=1, **FEW_KEYS).rows()
     assert mean(row["largest_over_mean"] for row in rows) == pytest.approx(25 / 12, rel=0.05)
     assert mean(row["moved_by_new_node_percent"] for row in rows) == pytest.approx(20, abs=3)
+
+
+@pytest.mark.parametrize(("skew", "nodes"), [(0, 4), (0.8, 10), (1.1, 4)])
+def test_range_of_chance_matches_random_placements_of_all_tags(skew, nodes):
+    weights = [(rank + 1) ** -skew for rank in range(2000)]
+    draws = numpy.random.default_rng(1).integers(nodes, size=(2000, len(weights)))
+    ratios = [numpy.bincount(draw, weights).max() * nodes / sum(weights) for draw in draws]
+    keys = {b"{%d}%d" % (rank, part): weight / 2 for rank, weight in enumerate(weights) for part in range(2)}
+    assert simulate.measure_chance_imbalance(keys, nodes) == pytest.approx(numpy.percentile(ratios, [5, 95]), rel=0.04)
+
+
+@pytest.mark.parametrize(("nodes", "mark"), [(4, 'fill="#8885"'), ([4, 5], "by chance, from")])
+def test_default_chart_of_placement_shows_the_range_of_chance_and_the_keys_that_move(nodes, mark):
+    chart = simulate.run("placement", keys="zipf", count=400, nodes=nodes, scheme=["slots", "ring"], jobs=1).svg()
+    texts = {element.text for element in ElementTree.fromstring(chart).iter()}
+    assert {"load of the busiest node / mean load", "keys moved by adding a node, %"} <= texts and mark in chart
 
 
 def test_more_virtual_nodes_even_out_the_ring():

@@ -43,6 +43,7 @@ def test_keys_can_be_binary_or_come_from_a_function(tmp_path: Path) -> None:
     (tmp_path / "own.py").write_text(text)
     assert load_key_weights(f"{tmp_path}/own.py:some", 0, 1) == {b"a": 2.0, b"b": 1.0}
     metrics = placement.scenario(1, keys=lambda: map(str, range(1000)), scheme=f"{tmp_path}/own.py:last", nodes=4)
+    assert 1 < metrics.pop("largest_over_mean_by_chance_low") < metrics.pop("largest_over_mean_by_chance_high") < 1.2
     assert metrics == {"largest_over_mean": 4, "moved_by_new_node_percent": 100, "moved_by_lost_node_percent": 0}
     (tmp_path / "empty.txt").write_text("\n \n")
     with pytest.raises(ScenarioError, match="No keys found"):
