@@ -76,6 +76,8 @@ class RetryingClient[UnitT: RequestUnit](ABC):
         self._replicas: dict[Address, list[Address]] = {}
         self.replica_share = 0.0
         """The fraction of the reads whose first attempt goes to a replica."""
+        self.error_codes: set[str] = set()
+        """The first word of each error reply that has made an attempt fail."""
         self.on_finished: Callable[[RequestUnit, Address | None, Any], None] | None = None
         """Receives each unit that has ended, with the node that served it and its first reply, or with None twice."""
 
@@ -148,8 +150,16 @@ class RetryingClient[UnitT: RequestUnit](ABC):
                 lane.queue.clear()
             else:
                 for unit, end in zip(batch, ends, strict=True):
-                    self._handle_replies(unit, replies[end - len(unit.requests) : end], address)
+                    own_replies = replies[end - len(unit.requests) : end]
+                    self._handle_replies(unit, own_replies, address)
+                    if unit.has_failed:
+                        self._note_errors(own_replies)
         lane.is_draining = False
+
+    def _note_errors(self, replies: Iterable[Any]) -> None:
+        """Add the errors among `replies` to `error_codes`, apart from redirects."""
+        codes = {str(reply).partition(" ")[0] for reply in replies if isinstance(reply, NodeReplyError)}
+        self.error_codes |= codes - {"MOVED", "ASK"}
 
     def _follow_redirect(self, unit: UnitT, redirection: Redirection, sender: Address) -> None:
         """Resend the requests in `unit` to the target of a MOVED or ASK `redirection` from the node `sender`.

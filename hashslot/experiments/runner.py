@@ -15,6 +15,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from hashslot.admin.restoring.tally import quote_key
 from hashslot.client.asynchronous import NoReplyError
 from hashslot.client.replies import NodeReplyError
 from hashslot.client.waiting import wait_until_async
@@ -349,11 +350,22 @@ class _RunMeasurement:
         return self._lab.writes.list_lost_appends()
 
     def _describe_load(self) -> list[str]:
-        """Return notes on the error replies, and on the rejected requests of a log."""
+        """Return notes on the error replies, the keys that a move has split, and the rejected requests of a log."""
         notes = []
         replay = self._lab.generator.replay
-        if codes := self._log.error_codes.union(replay.log.stats.error_replies if replay else ()):
+        codes = set(self._lab.generator.error_codes)
+        if replay:
+            codes.update(replay.log.error_codes, replay.log.stats.error_replies)
+        if codes:
             notes.append(f"Nodes have replied with these errors: {', '.join(sorted(codes))}.")
+        if "TRYAGAIN" in codes and "classic" in self._cluster.methods:
+            notes.append("TRYAGAIN means that only some of a request's keys had moved. method=atomic avoids that.")
+        if split := self._cluster.split_keys:
+            notes.append(
+                f"The classic move left {format_count(len(split), 'key')} with different values on its two nodes, such as "
+                f"{quote_key(min(split))}, and the source's values were dropped. The usual cause is a script that writes a "
+                "key that it has not declared. Declare the key, or use method=atomic."
+            )
         if replay and (kinds := ", ".join(sorted(replay.log.stats.rejected))):
             notes.append(
                 f"The errors include requests of the log that a cluster rejects ({kinds}). `hashslot plan` lists them."

@@ -6,12 +6,13 @@ The nodes are polled only when a step needs their state, because a poll delays t
 import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 from itertools import islice
 from typing import Any
 
 from hashslot.admin.members.shard_commands import run_del_shard
-from hashslot.admin.moves.key_mover import MigrateOptions
+from hashslot.admin.moves.key_mover import MigrateOptions, OnConflict
 from hashslot.admin.moves.resharding import parse_slot_list, run_rebalance, run_reshard
 from hashslot.admin.moves.slot_mover import MoveOptions
 from hashslot.client.replies import NodeReplyError, Request
@@ -46,7 +47,9 @@ class ExperimentCluster:
     Attributes:
         layouts: The ID of each slot's owner at the start, and after each step that has moved slots.
         moved_slots: The slots that those steps have moved.
-        key_counts: The number of keys that were written before the run to each slot.
+        key_counts: The number of keys that were written before the run to each slot. With a log, those that each moved
+            slot had after its move.
+        split_keys: The keys that had different values on the two nodes of a classic move.
         methods: How slots have moved: "atomic", "classic" or both.
     """
 
@@ -65,6 +68,7 @@ class ExperimentCluster:
         self.layouts: list[Sequence[str]] = []
         self.moved_slots: list[int] = []
         self.key_counts = Counter[int]()
+        self.split_keys: set[bytes] = set()
         self.methods: set[str] = set()
         self._written: set[str | bytes] = set()
 
@@ -164,12 +168,14 @@ class ExperimentCluster:
             requests[self._monitor.sample.owners[slot]].append(sampler.build_write(key))
         await asyncio.gather(*(self._send(node, pipeline) for node, pipeline in requests.items()))
 
-    async def _send(self, node: str, requests: Sequence[Request]) -> None:
-        """Send `requests` to the node with ID `node`. Raises: ActionError if a reply is an error."""
+    async def _send(self, node: str, requests: Sequence[Request]) -> list[Any]:
+        """Send `requests` to the node with ID `node`, and return the replies. Raises: ActionError if one is an error."""
         connection = self._lab.connections.get_connection(self._monitor.get_address(node))
-        for reply in await connection.execute_all(requests, _REQUEST_TIMEOUT_S):
+        replies = await connection.execute_all(requests, _REQUEST_TIMEOUT_S)
+        for reply in replies:
             if isinstance(reply, NodeReplyError):
                 raise ActionError(f"a node has refused {requests[0][0]}: {reply}")
+        return replies
 
     async def _apply_delays(self) -> None:
         """Give all nodes the `lag` and the `latency` of the plan's parameters."""
@@ -280,14 +286,20 @@ class ExperimentCluster:
                 await self._balance()
             await self._monitor.poll()
             self.layouts.append(self._monitor.sample.owners)
-            for slots in find_owner_changes(before, self._monitor.sample).values():
+            for (_, owner), slots in find_owner_changes(before, self._monitor.sample).items():
                 self.moved_slots += slots
+                if owner and self._lab.generator.replay is not None:
+                    counts = await self._send(owner, [("CLUSTER", "COUNTKEYSINSLOT", slot) for slot in slots])
+                    for slot, count in zip(slots, counts, strict=True):
+                        self.key_counts[slot] = count
 
     async def _run_move_operation(self, step: PlannedStep, nodes: Sequence[str]) -> None:
         """Move slots with the operation of `hashslot cluster` that `step` stands for, and note the methods that it used."""
         actions, access, parameters = self._lab.actions, self._lab.access, self._plan.parameters
         transfer = MigrateOptions(parameters["pipeline"]) if "pipeline" in parameters else MigrateOptions()
         owns_data = not self._plan.existing
+        if owns_data:
+            transfer = replace(transfer, on_conflict=OnConflict.TARGET, on_split=self.split_keys.add)
         options = MoveOptions(parameters["method"].lower(), transfer, allows_eviction=owns_data)
         if step.action == "add_shard":
             self._spare_primaries = [host for host in self._spare_primaries if host not in step.hosts]

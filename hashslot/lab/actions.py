@@ -12,7 +12,7 @@ from functools import partial
 from statistics import mode
 
 from hashslot.admin.members.failover import run_failover
-from hashslot.admin.members.membership_commands import run_del_node
+from hashslot.admin.members.membership_commands import run_del_node, run_forget
 from hashslot.admin.members.shard_commands import run_add_shard
 from hashslot.admin.moves.resharding import parse_slot_list, run_rebalance, run_reshard
 from hashslot.admin.moves.slot_mover import MoveOptions
@@ -254,12 +254,21 @@ class LabActions:
         return "# Ctrl-C stops hashslot cluster rebalance --watch"
 
     async def _remove_node(self, node: str) -> str:
-        """Move all slots off the node with ID `node`, remove it and end its process. Return the shell commands."""
+        """Move all slots off the node with ID `node`, remove it and end its process. Return the shell commands.
+
+        A dead node is only forgotten by the others.
+        """
         name = self._get_node_name(node)
         replicas = [each.name for each in self._monitor.sample.nodes.values() if each.entry.primary == node]
         entry = self.find_entry_node(node)
-        await self.operate(partial(run_del_node, entry, self._access, name, MoveOptions(), evacuate=True))
-        commands = [self._format_command("del-node", entry, name, "--evacuate")]
+        faults = self.describe()["faults"]
+        is_slow = node not in faults["killed"] and any(slow_node == node for slow_node, *_ in faults["slow"])
+        if self._monitor.sample.nodes[node].is_reachable or is_slow:
+            await self.operate(partial(run_del_node, entry, self._access, name, MoveOptions(), evacuate=True))
+            commands = [self._format_command("del-node", entry, name, "--evacuate")]
+        else:
+            await self.operate(partial(run_forget, entry, self._access, node))
+            commands = [self._format_command("forget", entry, node)]
         for replica in replicas:
             self._monitor.add_event("hint", f"{replica} was a replica of {name}, and stays in the cluster in another shard.")
         if self.own_nodes is not None:
@@ -295,7 +304,7 @@ class LabActions:
 
     async def operate[ResultT](self, operation: Callable[[Reporter], ResultT]) -> ResultT:
         """Run `operation` with `run_operation`. The lab's own nodes stop when that is cancelled, so they need no wait."""
-        return await run_operation(operation, finishes_step=self.own_nodes is None)
+        return await run_operation(operation, is_disposable=self.own_nodes is not None)
 
     def _format_command(self, *args: object) -> str:
         """Return the shell command `hashslot cluster` with `args`, and with the lab's user and TLS options."""
@@ -309,9 +318,10 @@ class LabActions:
         spec = parse_load(load)
         if not spec.sources <= self._load_sources:
             raise ActionError("a file can be named only on the command line. Start the lab with --load file=LOG.")
+        entry = max(self._monitor.sample.nodes.values(), key=lambda node: node.is_reachable)  # All may be down.
         self._load_generator.set_load(spec, self._monitor.add_event)
         permission = ["--allow-changes"] if spec.sources else []
-        return format_command("hashslot", "lab", self.find_entry_node(), "--load", str(spec), *permission)
+        return format_command("hashslot", "lab", entry.name, "--load", str(spec), *permission)
 
 
 def _get_verb(action: str) -> str:

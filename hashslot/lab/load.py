@@ -488,8 +488,7 @@ class LoadGenerator(RetryingClient[GeneratedUnit]):
             self._count(moved=not redirection.is_ask, ask=redirection.is_ask)
             self._follow_redirect(unit, redirection, sender)
         else:
-            if self._log is not None:
-                self._log.error_codes.add(str(replies[0]).partition(" ")[0])
+            self._note_errors(replies)
             self._handle_failure(unit, sender)
 
     def _handle_value(self, key: Any, value: bytes | None) -> None:

@@ -5,6 +5,7 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Future
 
+from hashslot.admin.moves.classic_move import OpenSlotsError
 from hashslot.admin.remote.connection import AdminError
 from hashslot.admin.reporter import Reporter
 from hashslot.health.observed import NodeLookupError
@@ -32,20 +33,23 @@ async def run_in_background[ResultT](operation: Callable[[], ResultT]) -> Result
     return await asyncio.wrap_future(outcome)
 
 
-async def run_operation[ResultT](operation: Callable[[Reporter], ResultT], *, finishes_step: bool) -> ResultT:
+async def run_operation[ResultT](operation: Callable[[Reporter], ResultT], *, is_disposable: bool) -> ResultT:
     """Run `operation` without asking, and return its result.
 
-    Cancelling this call stops a move of slots. If it `finishes_step`, the call then waits until no slot is open.
+    Cancelling this call stops a move of slots. Unless the cluster `is_disposable`, the call then waits until no slot is
+    open, and an error says how to close one.
 
     Raises: ActionError if the operation fails.
     """
     reporter = Reporter()
     try:
         return await run_in_background(lambda: operation(reporter))
+    except OpenSlotsError as error:
+        raise ActionError(error.reason if is_disposable else str(error)) from None
     except (AdminError, MoveError, NodeLookupError) as error:
         raise ActionError(str(error)) from None
     except asyncio.CancelledError:
         reporter.interrupt.stop_requested = True
-        if finishes_step:
+        if not is_disposable:
             await asyncio.to_thread(reporter.stop_moves)
         raise

@@ -46,8 +46,6 @@ class RequestLog(Struct):
 
     records: list[RequestRecord] = []
     skipped: list[tuple[float, int]] = []
-    error_codes: set[str] = set()
-    """The first word of each error reply to a generated request, other than a redirect."""
 
 
 def stamp_version(value: bytes, version: int) -> bytes:

@@ -23,6 +23,7 @@ from hashslot.admin.remote.remote_cluster import RemoteCluster
 from hashslot.admin.reporter import Reporter
 from hashslot.client.replies import reply_to_text
 from hashslot.client.waiting import poll
+from hashslot.formats.host_port import HostPort
 from hashslot.gossip.ids import NodeId
 from hashslot.health.checks import format_slots
 from hashslot.health.observed import parse_nodes_reply
@@ -41,6 +42,16 @@ _SETSLOT_ATTEMPTS, _SETSLOT_RETRY_S = 10, 0.15
 _BATCH_SAMPLE_KEYS = 1000
 _BUFFER_BYTES = 1 << 20
 """The most memory that is set aside for the target's input buffer, which holds the same keys once more."""
+
+
+class OpenSlotsError(AdminError):
+    """A move has failed for `reason`, and may have left slots open."""
+
+    def __init__(self, reason: str, slots: Sequence[int], seed: HostPort) -> None:
+        """Describe the open `slots`, with the command that repairs the cluster at `seed`."""
+        next_step = f"run `hashslot cluster fix {seed}` to complete the move"
+        super().__init__(f"{reason}. Possibly left open: {format_slots(slots)}; {next_step}")
+        self.reason = reason
 
 
 class ClassicMove:
@@ -128,8 +139,7 @@ class ClassicMove:
         still_open = self._close_untouched_slots(open_slots)
         if not still_open:
             raise AdminError(f"{reason}. No slot is left open") from None
-        next_step = f"run `hashslot cluster fix {self.cluster.seed}` to complete the move"
-        raise AdminError(f"{reason}. Possibly left open: {format_slots(still_open)}; {next_step}") from None
+        raise OpenSlotsError(reason, still_open, self.cluster.seed) from None
 
     def _close_untouched_slots(self, slots: Sequence[int]) -> list[int]:
         """Run SETSLOT STABLE on the source and the target for those `slots` that have no keys on the target yet.

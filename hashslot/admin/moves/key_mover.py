@@ -31,11 +31,15 @@ class OnConflict(Enum):
 
 @dataclass(frozen=True, slots=True)
 class MigrateOptions:
-    """The options for MIGRATE. `pipeline` is the number of keys per command, and `timeout_s` is the command's timeout."""
+    """The options for MIGRATE. `pipeline` is the number of keys per command, and `timeout_s` is the command's timeout.
+
+    `on_split` receives each key with two values of which the target's is kept.
+    """
 
     pipeline: int = 100
     timeout_s: float = MIGRATE_TIMEOUT_S
     on_conflict: OnConflict = OnConflict.STOP
+    on_split: Callable[[bytes], None] | None = None
 
 
 def describe_unreadable_key(target: ObservedNode, key: bytes) -> str:
@@ -197,6 +201,8 @@ class KeyMover:
                 f"key {key!r}{place} has different values at {name(source)} and {name(target)}: choose with "
                 f"--on-conflict source ({name(source)}) or --on-conflict target ({name(target)})"
             )
+        if source_value != target_value and self._options.on_split is not None:
+            self._options.on_split(key)
         # ASKING allows one command on an importing slot, which the node does not own.
         reply = source_connection.execute_many([("ASKING",), ("DEL", key)], database)[1]
         if isinstance(reply, ErrorReply):

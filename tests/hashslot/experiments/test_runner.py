@@ -188,6 +188,22 @@ def test_refused_requests_of_a_log_are_errors(tmp_path):
     assert (row["throughput"], row["p99_ms"]) == (0, None) and row["errors"] > 0 and "these errors: OOM." in row["notes"]
 
 
+@pytest.mark.parametrize("kind", ["hashslot", "valkey"])
+def test_key_that_a_script_splits_in_a_classic_move_is_reported_with_the_metrics(kind, tmp_path):
+    """A script that follows its own key to the target creates the undeclared key there, while the source still has it."""
+    script = "return redis.call('INCR', KEYS[1] .. 'undeclared')"
+    requests = [f'"MSET" "{{b}}{n}" "1" "{{b}}{n}undeclared" "1000"' for n in range(150)]
+    for n in range(3000):
+        requests += [f'"EVAL" "{script}" "1" "{{b}}{n % 150}"', f'"MGET" "{{b}}{n % 150}" "{{b}}{(n + 7) % 150}"']
+    path = tmp_path / "shop.log"
+    path.write_text("".join(f"{1700000000 + n / 3000:.6f} [0 127.0.0.1:5] {text}\n" for n, text in enumerate(requests)))
+    steps = [{"at": 500, "move-slot": "3300", "to": "p2"}]
+    row = run_once(steps, server=find_server(kind), log=path, shards=2, replicas=0, method="classic", pipeline=1)
+    assert (row["slots_moved"], row["keys_moved"], row["method_used"]) == (1, 300, "classic") and row["throughput"] > 0
+    assert "TRYAGAIN" in row["notes"] and "cluster fix" not in row["notes"]
+    assert "different values" in row["notes"] and "a script that writes a key that it has not declared" in row["notes"]
+
+
 def test_command_in_a_result_repeats_its_run(tmp_path):
     row = run_once("failover", fault="planned", shards=1, before=200, save="", seed=7)
     subprocess.run([sys.executable, "-m", *shlex.split(row["command"]), "-o", tmp_path / "again.jsonl"], check=True)

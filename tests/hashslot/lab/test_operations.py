@@ -5,7 +5,9 @@ import threading
 
 import pytest
 
+from hashslot.admin.moves.classic_move import OpenSlotsError
 from hashslot.admin.remote.connection import AdminError
+from hashslot.formats.host_port import HostPort
 from hashslot.lab.operations import run_operation
 from hashslot.lab.own_nodes import ActionError
 from tests.support.processes.polling import until
@@ -16,7 +18,7 @@ def test_operation_is_confirmed_and_prints_nothing(capsys):
         reporter.report("a plan")
         return reporter.confirm()
 
-    assert asyncio.run(run_operation(operation, finishes_step=False)) is True
+    assert asyncio.run(run_operation(operation, is_disposable=True)) is True
     assert capsys.readouterr() == ("", "")
 
 
@@ -25,7 +27,17 @@ def test_failure_becomes_the_error_of_the_action():
         raise AdminError("the cluster is not healthy")
 
     with pytest.raises(ActionError, match="not healthy"):
-        asyncio.run(run_operation(operation, finishes_step=False))
+        asyncio.run(run_operation(operation, is_disposable=True))
+
+
+@pytest.mark.parametrize("is_disposable", [False, True])
+def test_repair_is_advised_only_for_a_cluster_that_stays(is_disposable):
+    def operation(reporter):
+        raise OpenSlotsError("the target is full", [7], HostPort("127.0.0.1", 1))
+
+    with pytest.raises(ActionError, match="the target is full") as raised:
+        asyncio.run(run_operation(operation, is_disposable=is_disposable))
+    assert ("cluster fix" in str(raised.value)) != is_disposable
 
 
 @pytest.mark.real
@@ -39,7 +51,7 @@ def test_cancelled_move_on_an_existing_cluster_finishes_its_step():
             has_finished.set()
 
     async def cancel():
-        task = asyncio.create_task(run_operation(operation, finishes_step=True))
+        task = asyncio.create_task(run_operation(operation, is_disposable=False))
         await asyncio.to_thread(has_begun.wait)
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
