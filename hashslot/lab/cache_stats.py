@@ -78,6 +78,7 @@ class CacheTracker:
     def __init__(self) -> None:
         """Create a tracker of the nodes' cache hits, misses and evictions, with nothing recorded yet."""
         self._recent: deque[_CacheCounts] = deque()
+        self._polled_s: dict[str, float] = {}
         self._limited: set[str] = set()
         """The nodes whose settings allow evictions."""
         self.eviction_count = 0
@@ -92,6 +93,9 @@ class CacheTracker:
         counts = after.hits - before.hits, after.misses - before.misses, after.evictions - before.evictions
         if after.requests < before.requests or min(counts) < 0:  # The counters have started again.
             counts = after.hits, after.misses, after.evictions
+        if at_s - self._polled_s.get(node, at_s) > _WINDOW_S:  # These reads are not recent, after missed polls.
+            counts = 0, 0, counts[2]
+        self._polled_s[node] = at_s
         self._recent.append(_CacheCounts(at_s, node, *counts))
         self.eviction_count += counts[2]
         while self._recent[0].at_s <= at_s - _WINDOW_S:

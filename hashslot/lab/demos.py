@@ -233,16 +233,18 @@ class ExperimentRunner:
         await self._refresh_heat()
         await self._sleep(_VIEWING_S)
         moved_before, errors_before = self._balancer.moved_slot_count, self._generator.error_count
+        owners_before = len(self._monitor.sample.slot_counts)
         self._status.text = "The balancer samples the load, and moves as few slots as it can."
         await self._perform("balance", state="on")
         await self._wait_until(lambda: self._balancer.has_finished, "the balancer")
         if self._balancer.has_failed:
             raise ActionError(self._balancer.text)
         # The nodes' own request rates would include the lab's polls, and be stale on a busy machine.
-        primary_count = len(self._monitor.frame["shards"])
-        before, after = self._balancer.first_share * primary_count, self._balancer.latest_share * primary_count
+        share_before, share_after = self._balancer.first_share, self._balancer.latest_share
         self._status.text = "The balancer has finished."
         await self._refresh_heat()
+        # As on the page, the mean is that of the primaries with slots.
+        before, after = share_before * owners_before, share_after * len(self._monitor.sample.slot_counts)
         moved, errors = self._balancer.moved_slot_count - moved_before, self._generator.error_count - errors_before
         return (
             f"The busiest primary went from {before:.1f} to {after:.1f} times the mean load in the balancer's samples. "

@@ -93,7 +93,7 @@ class LoadSpec(Struct, frozen=True):
         rate: Requests per second.
         split: The number of keys that the hottest key is split into.
         hot: The fraction of requests that go to a hot spot: 24 more keys in 2,048 consecutive slots.
-        hotslot: The first slot of the hot spot.
+        hotslot: The first slot of the hot spot. One that would pass the last slot begins earlier.
         fill: Whether a read that misses is followed by a write of its key, as in an application with a cache.
         local_cache: For how many milliseconds the client answers reads of a key from its own copy.
         fanout: The number of requests that the application sends at once, and waits for together.

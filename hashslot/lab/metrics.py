@@ -6,7 +6,7 @@ Frame keys are part of the recording format and must not change.
 import base64
 import math
 from collections import Counter
-from collections.abc import Hashable, Iterable
+from collections.abc import Hashable, Iterable, Sequence
 from typing import Any
 
 from msgspec import Struct
@@ -23,6 +23,8 @@ Frame = dict[str, Any]
 
 _MOVE_GAP_S = 10.0
 """Slot moves separated by a longer gap count as separate changes in the "keys moved" metric."""
+_MAX_HEAT_AGE_S = 75.0
+"""A slot's rate is not shown once its period began this long ago. That allows for two of the longest polling intervals."""
 
 
 def find_common_host_prefix(frame: Frame) -> str:
@@ -92,12 +94,12 @@ class LabMetrics:
         self.cache.on_node_stats(at_s, node, previous, stats)
         self._node_stats[node] = at_s, stats
 
-    def on_slot_stats(self, slot: int, keys: int, request_bytes: int | None, owner: str = "") -> None:
-        """Record in the slot heat map that `slot` holds `keys` keys and has received `request_bytes` in total on `owner`.
+    def on_slot_stats(self, at_s: float, slot: int, keys: int, request_bytes: int | None, owner: str = "") -> None:
+        """Record that at time `at_s`, `slot` holds `keys` keys and has received `request_bytes` in total on `owner`.
 
         `request_bytes` is None if the slot's owner does not measure it.
         """
-        self._heat.update(slot, keys, request_bytes, (owner, self._period_counts[owner]))
+        self._heat.update(at_s, slot, keys, request_bytes, (owner, self._period_counts[owner]))
 
     def build_frame(self, sample: ClusterSample, events: Iterable[LabEvent], with_heat: bool) -> Frame:
         """Return a frame: the JSON-ready dict of nodes, slots, `events` and metrics that the lab shows for `sample`.
@@ -121,7 +123,7 @@ class LabMetrics:
             "figures": self._summarize_cluster(sample),
         }
         if with_heat:
-            frame |= {"heat": self._heat.encode(), "heat_of": self._heat.unit, "heat_max": max(self._heat.values)}
+            frame |= self._heat.describe(sample.at_s)
         return frame
 
     def _describe_node(self, sample: ClusterSample, node: str) -> Frame:
@@ -186,44 +188,57 @@ def _get_period(node: ObservedNode) -> Hashable:
     return node.run_id, node.is_primary, node.is_loading, node.link_status == "up"
 
 
+class _SlotRate(Struct, frozen=True, gc=False):
+    """The request bytes per second of one slot, in the period from `start_s` to `end_s`."""
+
+    bytes_per_s: float
+    start_s: float
+    end_s: float
+
+
 class SlotHeatMap:
-    """Tracks how busy each slot is: its request bytes since the previous poll if nodes report them, otherwise its keys.
+    """Tracks how busy each slot is: its request bytes per second if nodes report them, otherwise its keys.
 
     The balancer counts requests by the same bytes. CPU time is too noisy: one preempted request outweighs a thousand.
+    Each slot has its own period, because a node may miss polls.
     """
 
     def __init__(self) -> None:
-        """Create a heat map of the activity in each slot, with all key and traffic counts at zero."""
+        """Create a heat map of the activity in each slot, with no keys and no rates."""
         self.keys = [0] * SLOT_COUNT
-        self._recent_bytes = [0] * SLOT_COUNT
-        self._total_bytes: dict[int, tuple[Hashable, int]] = {}
-        """The counter that each slot was last read from, and its value."""
+        self._rates: dict[int, _SlotRate] = {}
+        self._readings: dict[int, tuple[Hashable, float, int]] = {}
+        """The counter that each slot was last read from, with the time and the value."""
 
-    @property
-    def unit(self) -> str:
-        """What the heat map measures: "request bytes" or "keys". Older recordings also have "processor time"."""
-        return "request bytes" if self._total_bytes else "keys"
+    def update(self, at_s: float, slot: int, keys: int, request_bytes: int | None, counter: Hashable) -> None:
+        """Record that `slot` holds `keys` keys at time `at_s`, and compute its rate since the previous update.
 
-    @property
-    def values(self) -> list[int]:
-        """Each slot's value in the heat map: its recent request bytes if those are measured, or else its key count."""
-        return self._recent_bytes if self._total_bytes else self.keys
-
-    def update(self, slot: int, keys: int, request_bytes: int | None, counter: Hashable) -> None:
-        """Record that `slot` holds `keys` keys, and how many request bytes it has received since the previous update.
-
-        `request_bytes` is the total of `counter`, or None if that is not measured. Another counter, as after a failover,
-        began at an unknown time, so the slot keeps its heat until the next update.
+        `request_bytes` is the total of `counter`, or None if that is not measured. A counter began at an unknown time, so
+        its first value, as after a failover, gives no rate.
         """
         self.keys[slot] = keys
-        if request_bytes is not None:
-            previous_counter, before = self._total_bytes.get(slot, (counter, 0))
-            if counter == previous_counter and request_bytes >= before:
-                self._recent_bytes[slot] = request_bytes - before
-            self._total_bytes[slot] = counter, request_bytes
+        if request_bytes is None:
+            return
+        previous_counter, before_s, before = self._readings.get(slot, (counter, at_s, 0))
+        if counter == previous_counter and at_s > before_s and request_bytes >= before:
+            self._rates[slot] = _SlotRate((request_bytes - before) / (at_s - before_s), before_s, at_s)
+        self._readings[slot] = counter, at_s, request_bytes
 
-    def encode(self) -> str:
-        """Return `values` as base64 of one byte per slot, on a logarithmic scale from 0 (idle) to 255 (the busiest)."""
-        values = self.values
+    def describe(self, now_s: float) -> Frame:
+        """Return the heat fields of a frame at time `now_s`. Older recordings may also measure "processor time"."""
+        recent = {slot: rate for slot, rate in self._rates.items() if now_s - rate.start_s <= _MAX_HEAT_AGE_S}
+        values: Sequence[float] = self.keys
+        period = None
+        if recent:
+            values = [recent[slot].bytes_per_s if slot in recent else 0 for slot in range(SLOT_COUNT)]
+            period = [
+                round(min(rate.start_s for rate in recent.values()), 2),
+                round(max(rate.end_s for rate in recent.values()), 2),
+            ]
         scale = math.log1p(max(values)) or 1.0
-        return base64.b64encode(bytes(round(255 * math.log1p(value) / scale) if value else 0 for value in values)).decode()
+        return {
+            "heat": base64.b64encode(bytes(round(255 * math.log1p(value) / scale) for value in values)).decode(),
+            "heat_of": "request bytes" if recent else "keys",
+            "heat_max": round(max(values), 2),
+            "heat_period": period,
+        }

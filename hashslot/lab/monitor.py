@@ -14,7 +14,7 @@ from contextlib import suppress
 from msgspec import to_builtins
 
 from hashslot.client.asynchronous import AsyncConnectionPool, NoReplyError
-from hashslot.client.replies import AUTH_HINT, Address, NodeReplyError
+from hashslot.client.replies import AUTH_HINT, Address, NodeReplyError, explain_password_error
 from hashslot.formats.host_port import HostPort
 from hashslot.formats.quantities import choose_form
 from hashslot.gossip.messages import SLOT_COUNT
@@ -24,7 +24,7 @@ from hashslot.lab.load import LoadGenerator
 from hashslot.lab.lost_writes import LostWriteCounter
 from hashslot.lab.metrics import Frame, LabMetrics
 from hashslot.lab.samples import MIGRATION_QUERIES, ClusterSample, build_sample, fill_in_host, parse_slot_migrations
-from hashslot.lab.timeline import LabEvent, RedirectTracker, WaitTracker, detect_events
+from hashslot.lab.timeline import LabEvent, RedirectTracker, WaitTracker, detect_events, explain_missing_majority
 
 _SAMPLE_INTERVAL_S = 0.2
 _SAMPLES_PER_STATS_POLL = 5
@@ -191,6 +191,8 @@ class ClusterMonitor:
         self._load_generator.set_slot_owners(
             {(start, end): self.get_address(owner) for start, end, owner in self.sample.ranges if owner}
         )
+        if problem := explain_missing_majority(self.sample):
+            self.add_event("error", problem)
         self.frame = self._build_frame([], False)
 
     def _update_members(self) -> None:
@@ -293,7 +295,7 @@ class ClusterMonitor:
         except NoReplyError as no_reply:
             error = str(no_reply)
         else:
-            error = node.error
+            error = explain_password_error(node.refusal) or node.error
             if node.is_clustered:
                 self._views[address] = self.now_s, fill_in_host(node)
                 self.errors.pop(address, None)
@@ -351,7 +353,8 @@ class ClusterMonitor:
 
     async def _watch_slot_stats(self) -> None:
         """Keep the slot heat map current by polling CLUSTER SLOT-STATS on all primaries, until cancelled."""
-        pause_s = 1.0  # Lets the load begin, so that the first heat map is not empty.
+        await self.poll_heat()  # The first rates need two polls.
+        pause_s = 1.0
         while True:
             with suppress(TimeoutError):
                 async with asyncio.timeout(pause_s):
@@ -392,9 +395,10 @@ class ClusterMonitor:
             reply = await self._connections.get_connection(self.get_address(node)).execute([request], 2 * _REQUEST_TIMEOUT_S)
         except NoReplyError, NodeReplyError:  # Not supported before Redis 8.2 and Valkey 8.
             return False
+        at_s = self.now_s
         for slot, pairs in reply:
             stats = dict(zip(pairs[::2], pairs[1::2], strict=True))
-            self._metrics.on_slot_stats(slot, stats.get(b"key-count", 0), stats.get(b"network-bytes-in"), node)
+            self._metrics.on_slot_stats(at_s, slot, stats.get(b"key-count", 0), stats.get(b"network-bytes-in"), node)
         return True
 
     async def _poll_migrations(self, node: str) -> bool:

@@ -32,7 +32,7 @@ class OverloadWatch:
         if evidence := _describe_overload(lateness_s, load_per_core):
             self._ends_s = now_s + _WARNING_LASTS_S
             self._warning = (
-                f"This machine is too slow to trust outages and latencies: {evidence}. "
+                f"This machine is too slow to trust outages, latencies and loads: {evidence}. "
                 "Stop other programs, or use fewer nodes or less load."
             )
         elif now_s >= self._ends_s:

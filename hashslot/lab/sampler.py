@@ -138,7 +138,8 @@ class RequestSampler:
         # A load that fills on a miss has keys of its own. It would never replace the values that another load has left.
         self._prefix = self._naming.prefix + ("cache:" if load.fill else "")
         names = (self._prefix + self._naming.scatter(f"hot:{number}") for number in count())
-        hot_keys = (name for name in names if (key_slot(name.encode()) - load.hotslot) % SLOT_COUNT < HOT_RANGE_SLOTS)
+        first_slot = min(load.hotslot, SLOT_COUNT - HOT_RANGE_SLOTS)
+        hot_keys = (name for name in names if 0 <= key_slot(name.encode()) - first_slot < HOT_RANGE_SLOTS)
         self._hot_keys = list(islice(hot_keys, _HOT_KEY_COUNT))
         self._reads = _PreparedUnits(lambda index: ("GET", self.make_key(index)))
         self._writes = _PreparedUnits(lambda index: self.build_write(self.make_key(index)))

@@ -102,6 +102,7 @@ async def run_lab(options: LabOptions, echo: Callable[[str], None], on_frame: Ca
         OSError if the page or the recording cannot be opened.
     """
     async with AsyncExitStack() as exit_stack:
+        recording = None if options.record is None else exit_stack.enter_context(_create_recording(options.record))
         lab = await open_lab(structs.replace(options, settings=_NODE_SETTINGS | options.settings), exit_stack, echo)
         monitor = lab.monitor
         if on_frame is not None:
@@ -112,8 +113,8 @@ async def run_lab(options: LabOptions, echo: Callable[[str], None], on_frame: Ca
             experiments = ExperimentRunner(monitor, lab.actions, lab.generator, lab.writes, lab.balancer)
             exit_stack.push_async_callback(experiments.close)
             monitor.field_sources.append(experiments.describe)
-        if options.record is not None:
-            lab.record_frames(exit_stack.enter_context(options.record.open("w", encoding="utf-8")))
+        if recording is not None:
+            lab.record_frames(recording)
         if options.page is not None:
             backend = _PageBackend(monitor, lab.actions, experiments, lab.connections)
             server = exit_stack.enter_context(
@@ -124,6 +125,14 @@ async def run_lab(options: LabOptions, echo: Callable[[str], None], on_frame: Ca
         checker = asyncio.create_task(lab.writes.run(lambda: lab.generator.load.rate > 0 and not monitor.evicting))
         exit_stack.callback(checker.cancel)
         await monitor.run()
+
+
+def _create_recording(path: Path) -> IO[str]:
+    """Open the file `path` for a new recording. Raises: OSError with a remedy."""
+    try:
+        return path.open("w", encoding="utf-8")
+    except OSError as error:
+        raise OSError(f"Cannot write {path}: {error.strerror}. Choose another file with --record.") from None
 
 
 async def open_lab(options: LabOptions, exit_stack: AsyncExitStack, echo: Callable[[str], None]) -> LabParts:
@@ -279,7 +288,10 @@ def serve_page(
 
     Raises: OSError if the address cannot be bound.
     """
-    server = LabHttpServer(address, FrameBroadcaster(), get_full_frame, handle_post)
+    try:
+        server = LabHttpServer(address, FrameBroadcaster(), get_full_frame, handle_post)
+    except OSError as error:
+        raise OSError(f"Cannot listen on {HostPort(*address)}: {error.strerror}. Choose another with --page.") from None
     thread = threading.Thread(target=server.serve_forever, daemon=True)
     thread.start()
     host = "127.0.0.1" if address[0] in ("", "0.0.0.0", "::") else address[0]

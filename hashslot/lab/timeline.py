@@ -7,14 +7,16 @@ from msgspec.structs import replace
 
 from hashslot.cluster.outage_advice import explain_wait
 from hashslot.cluster.slots import format_range, slots_to_ranges
+from hashslot.formats.quantities import format_count
+from hashslot.gossip.detector import quorum
 from hashslot.health.observed import ObservedNode
 from hashslot.lab.samples import ClusterSample
 
 _MAX_RANGES_SHOWN = 4
 _MAX_REDIRECT_WINDOW_S = 10
 _EVENT_ORDER = (
-    "joined", "silent", "responding", "suspected", "failed", "clusterdown", "election", "votes", "elected", "follows",
-    "moving", "moved", "back", "left",
+    "joined", "silent", "responding", "suspected", "failed", "clusterdown", "error", "election", "votes", "elected",
+    "follows", "moving", "moved", "back", "left",
 )  # fmt: skip
 """Events detected in the same sample are sorted by kind in this order, which is usually the order of cause and effect."""
 _PUBLISHED_KINDS = {"responding": "back", "clusterdown": "silent", "election": "votes"}
@@ -64,8 +66,24 @@ def detect_events(before: ClusterSample, after: ClusterSample) -> list[LabEvent]
         )
         for (old, new), slots in started.items()
     ]
+    if (problem := explain_missing_majority(after)) and problem != explain_missing_majority(before):
+        events.append(LabEvent(round(after.at_s, 2), "error", problem))
     events.sort(key=lambda event: _EVENT_ORDER.index(event.kind))
     return [replace(event, kind=_PUBLISHED_KINDS.get(event.kind, event.kind)) for event in events]
+
+
+def explain_missing_majority(sample: ClusterSample) -> str:
+    """Return why no replica can replace a dead primary, if too few primaries are left to elect it, and otherwise ""."""
+    owners = sample.slot_counts.keys()
+    dead = [node for node in owners if node in sample.flags and not sample.nodes[node].is_reachable]
+    has_undecided = any("fail" not in sample.flags[node] for node in dead)
+    left = len(owners) - len(dead)
+    if not has_undecided or left >= quorum(len(owners)):
+        return ""
+    return (
+        f"no replica can be elected: that takes the votes of {quorum(len(owners))} of the {len(owners)} primaries, and "
+        f"{format_count(left, 'primary is', 'primaries are')} left. Bring one back, or run CLUSTER FAILOVER TAKEOVER."
+    )
 
 
 def _describe_node_changes(

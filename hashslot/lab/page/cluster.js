@@ -4,18 +4,19 @@ const FLAGS = { failed: "FAIL", suspected: "PFAIL" };
 const POLLS_PER_SECOND = 50;  // More than a node gets from the lab and from its replicas.
 
 export function describeCluster(frame) {
-  const { killed = [], paused = [], partitioned = [], cut_links: cutLinks = [], lagging = [], slow = [] } = frame.faults ?? {};
+  const { killed = [], paused = [], partitioned = [], cut_links: cutLinks = [], lagging = [], lag_ms: lags = [], slow = [] } = frame.faults ?? {};
   const hosts = new Set(frame.nodes.map(({ name }) => name.slice(0, name.lastIndexOf(":") + 1)));
   const stripHost = (text) => hosts.size === 1 ? text.replaceAll([...hosts][0], "") : text;
   const nodes = new Map(frame.nodes.map((node) => {
-    const fault = killed.includes(node.id) ? "killed" : paused.includes(node.id) ? "paused" : node.answers ? "" : "no reply";
+    const [, delay, delaysClients] = slow.find(([id]) => id === node.id) ?? [], [, lagMs] = lags.find(([id]) => id === node.id) ?? [];
+    // A long delay outlasts the lab's polls.
+    const fault = killed.includes(node.id) ? "killed" : paused.includes(node.id) ? "paused" : node.answers || delaysClients ? "" : "no reply";
     const isPartitioned = partitioned.includes(node.id);
     const isLagging = node.role === "replica" && lagging.includes(node.id);
-    const [, delay, delaysClients] = slow.find(([id]) => id === node.id) ?? [];
+    const slowness = [delay && `${delaysClients ? "slow" : "slow link"} +${delay}\u00a0ms`, isLagging && (lagMs ? `lagging +${lagMs}\u00a0ms` : "lagging")].filter(Boolean).join(" · ");
     // What was done to the node, followed by what its peers make of it.
-    const problem = [fault, isPartitioned && "partitioned", FLAGS[node.state]].filter(Boolean).join(" · ");
+    const problem = [fault, isPartitioned && "partitioned", !fault && FLAGS[node.state] && slowness, FLAGS[node.state]].filter(Boolean).join(" · ");
     const isLinkCut = [node.id, node.follows].some((id) => partitioned.includes(id)) || cutLinks.some((pair) => pair.includes(node.id) && pair.includes(node.follows));
-    const slowness = delay ? `${delaysClients ? "slow" : "slow link"} +${delay}\u00a0ms` : "";
     return [node.id, { zone: "", ...node, label: stripHost(node.name), fault, problem, slowness, isPartitioned, isLinkCut, isLagging }];
   }));
   const unserved = frame.unserved ?? frame.slots.filter(([, , owner]) => !nodes.get(owner)?.answers);

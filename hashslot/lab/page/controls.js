@@ -14,7 +14,7 @@ const NODE_ACTIONS = {
   slow: (node) => !node.fault,
   "slow-link": (node) => !node.fault,
   failover: (node, isZone) => !isZone && node.role === "replica" && !node.problem,
-  remove: (node, isZone) => !isZone && !node.fault,
+  remove: (node, isZone) => !isZone && node.fault !== "paused",
 };
 
 // These shape the generated keys, and so do not apply to those of a file.
@@ -103,6 +103,7 @@ export class Controls {
       if (input.type === "checkbox") input.checked = Boolean(load[input.name]);
       else input.value = input.disabled ? "" : load[input.name] ?? "";
     }
+    if (load.is_paced === false) $("load-form").elements.rate.value = "max";
   }
 
   showNodeActions(cluster) {
@@ -140,7 +141,7 @@ export class Controls {
   runAction(button) {
     const { action } = button.dataset, node = this.cluster.nodes.get(this.selected);
     // The lab's own cluster is disposable. Any other may hold somebody's data.
-    if (action === "remove" && !this.allowed.includes("kill") && !confirm(`Move all slots off ${node.name}, and remove it from the cluster?`)) return;
+    if (action === "remove" && !this.allowed.includes("kill") && !confirm(`Remove ${node.name} from the cluster${node.slots ? ", after moving all its slots" : ""}?`)) return;
     const ms = $("delay").value, options = { partition: { clients: $("clients").checked ? "on" : "off" }, slow: { ms }, "slow-link": { ms } };
     if ("delayed" in button.dataset) options.lag = { ms };
     this.send(button, action in NODE_ACTIONS ? { action, node: this.selected, ...options[action] } : { action });

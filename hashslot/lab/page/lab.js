@@ -78,7 +78,8 @@ function receiveFrame(frame) {
   cluster = describeCluster(frame);
   if (frame.heat) {
     map.setHeat(frame.heat, frame.heat_max);
-    setText($("heat-of"), frame.heat_of);
+    const period = frame.heat_period?.map(Math.round).join(" to ");
+    setText($("heat-of"), period ? `${frame.heat_of}, ${period} s` : frame.heat_of);
   }
   map.show(cluster);
   chart.addPoint(frame.t, frame.client);
@@ -102,7 +103,7 @@ function showState({ t, replay, ended, figures, client, load, log, activity, ove
   setText($("overload"), overload);
   $("overload").hidden = !overload;
   setText($("clock"), `${Math.floor(t)} s`);
-  if (load.text === "none") setTextAndClass($("load-note"), "No load. Add one with --load zipf:1.1");
+  if (load.text === "none") setTextAndClass($("load-note"), controls.allowed.includes("load") ? "No load. Raise Requests/s below" : replay ? "No load" : "No load. Add one with --load zipf:1.1");
   else if (client.behind) setTextAndClass($("load-note"), "The load generator is behind, so these figures understate the cluster", "warn");
   else if (log) setTextAndClass($("load-note"), describeReplay(load.replay, log), log.state === "failed" ? "bad" : "");
   else setTextAndClass($("load-note"), `Load: ${load.text.replaceAll(",", ", ")}`);

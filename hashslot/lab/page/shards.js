@@ -7,8 +7,9 @@ function describeLink(node, cluster) {
   if (node.role !== "replica") return ["replaced", "none"];
   const primary = cluster.nodes.get(node.follows), isSynchronous = typeof node.in_sync === "boolean";
   const state = isSynchronous ? node.in_sync ? "in sync" : "out of sync" : `lag ${formatBytes(node.lag)}`.replaceAll(" ", "\u00a0");
-  if (node.isLinkCut) return [`link cut · ${state}`, "broken"];
-  if (node.fault || !primary || primary.fault || node.link === "down") return [node.fault && !isSynchronous ? "link down" : `link down · ${state}`, "broken"];
+  const lastState = node.in_sync ? "was in sync" : state;
+  if (node.isLinkCut) return [`link cut · ${lastState}`, "broken"];
+  if (node.fault || !primary || primary.fault || node.link === "down") return [node.fault && !isSynchronous ? "link down" : `link down · ${lastState}`, "broken"];
   if (node.isLagging) return [`lagging · ${state}`, "behind"];
   if (node.link === "syncing") return ["full sync", "behind"];
   return isSynchronous ? [state, node.in_sync ? "in-sync" : "behind"] : [`async · ${state}`, ""];
@@ -27,10 +28,11 @@ export class ShardViews {
     if (topology !== this.topology) this.rebuild(cluster);
     this.topology = topology;
     const total = cluster.shards.reduce((sum, { primary }) => sum + (primary.slots ? primary.requests : 0), 0);
-    for (const { number, primary, isUnserved } of cluster.shards) {
-      const { card, summary, share } = this.parts.get(number), percent = total && primary.slots && !cluster.isIdle ? Math.round(100 * primary.requests / total) : 0;
+    for (const { number, primary, followers, isUnserved } of cluster.shards) {
+      const { card, title, summary, share } = this.parts.get(number), percent = total && primary.slots && !cluster.isIdle ? Math.round(100 * primary.requests / total) : 0;
       card.classList.toggle("unserved", isUnserved);
-      setText(summary, isUnserved ? primary.fault ? "unserved" : "CLUSTERDOWN" : !primary.slots ? "no slots" : cluster.isIdle ? "idle" : `${percent} % of load`);
+      setText(title, primary.fault && !primary.slots && !followers.length ? "No shard" : formatShardName(number));
+      setText(summary, isUnserved ? primary.fault || !primary.answers ? "unserved" : "CLUSTERDOWN" : !primary.slots ? "no slots" : cluster.isIdle ? "idle" : `${percent} % of load`);
       share.style.setProperty("--share", `${percent}%`);
     }
     for (const node of cluster.nodes.values()) this.showNode(node, cluster, selected);
@@ -49,11 +51,11 @@ export class ShardViews {
       return leads ? box : html("div", { class: "follower" }, link, box);
     };
     $("shards").replaceChildren(...cluster.shards.map(({ number, primary, followers }) => {
-      const summary = html("span"), share = html("div", { class: "share" });
-      const card = html("div", { class: "shard" }, html("div", { class: "shard-title" }, html("h3", {}, formatShardName(number)), summary), share,
+      const title = html("h3"), summary = html("span"), share = html("div", { class: "share" });
+      const card = html("div", { class: "shard" }, html("div", { class: "shard-title" }, title, summary), share,
         createNode(primary, true), html("div", { class: "followers" }, ...followers.map((node) => createNode(node, false))));
       card.style.setProperty("--columns", Math.max(1, followers.length));
-      this.parts.set(number, { card, summary, share });
+      this.parts.set(number, { card, title, summary, share });
       return paintShard(card, number);
     }));
     $("nodes").replaceChildren(...rows);

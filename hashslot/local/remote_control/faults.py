@@ -186,6 +186,7 @@ class InjectedFaults:
             "partitioned": [node for node in members if self.is_partitioned(node) or node in self.without_clients],
             "cut_links": sorted(sorted(pair) for pair in self._cut_links if all(node in members for node in pair)),
             "lagging": [node for node in members if self.is_lagging(node)],
+            "lag_ms": [[node, each.lag_ms] for node, each in conditions.items() if each.lag_ms],
             "slow": [[node, each.delay_ms, each.delays_clients] for node, each in conditions.items() if each.delay_ms],
         }
 

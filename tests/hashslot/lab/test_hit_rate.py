@@ -28,6 +28,8 @@ def test_only_recent_changes_of_the_counters_count() -> None:
     restarted = replace(LIMITED, requests=4, hits=1, misses=3, evictions=0)
     tracker.on_node_stats(11, "a", later, restarted)
     assert (tracker.hit_rate, tracker.eviction_count, tracker.evicting) == (0.25, 5, set())
+    tracker.on_node_stats(200, "a", restarted, later)
+    assert (tracker.hit_rate, tracker.eviction_count) == (None, 710)
 
 
 @pytest.mark.parametrize(

@@ -3,6 +3,7 @@
 import http.client
 import json
 import re
+import socket
 import subprocess
 from pathlib import Path
 from typing import Any
@@ -166,8 +167,46 @@ def test_invalid_arguments_give_one_line_errors(tmp_path: Path) -> None:
         (["--load", "keys=none.txt"], "none.txt"),
         (["127.0.0.1:1", "--load", f"file={broken}"], "Pass --allow-changes"),
         (["--record", str(broken)], "--record would overwrite"),
+        (["--record", str(tmp_path / "none" / "run.jsonl")], "Choose another file with --record"),
         (["--replay", str(broken)], "line 1: not a valid frame. Create recordings with `hashslot lab --record`"),
     ):
         running = fork(["lab", "--json", *args], tmp_path / "said")
         assert running.wait() == 2
-        assert message in (tmp_path / "said").read_text()
+        assert message in (said := (tmp_path / "said").read_text()) and "Starting" not in said
+
+
+def test_port_of_the_page_is_named_if_it_is_in_use(tmp_path: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        address = f"127.0.0.1:{taken.getsockname()[1]}"
+        assert fork(["lab", "--nodes", "1", "--page", address], tmp_path / "said").wait() == 2
+    assert re.search(f"Cannot listen on {address}: .* --page", (tmp_path / "said").read_text())
+
+
+@pytest.mark.parametrize("login", [[], ["-a", "wrong"]])
+def test_missing_or_wrong_password_is_named(tmp_path: Path, login: list[str]) -> None:
+    with start("valkey", tmp_path, "--cluster-enabled", "yes") as real:
+        real.client.config_set("requirepass", "secret")
+        assert fork(["lab", "--json", f"127.0.0.1:{real.port}", *login], tmp_path / "said").wait() == 2
+    assert "password with -a" in (said := (tmp_path / "said").read_text()) and "without an address" not in said
+
+
+def test_lab_stays_usable_while_its_nodes_die() -> None:
+    with start_lab("--nodes", "3", "--load", "none") as url:
+        client = LabClient(url)
+        a, b, c = (node["id"] for node in client.until(lambda frame: True)["nodes"])
+        assert "REHEARSE SLOW 1200" in client.do("slow", node=a, ms="1200")
+        assert "REHEARSE SLOW 10" in client.do("slow", node=a, ms="10")
+        client.until(lambda frame: frame["faults"]["slow"] == [[a, 10, True]] and not frame["unserved"])
+        client.do("add")
+        (new,) = {node["id"] for node in client.until(lambda frame: len(frame["nodes"]) == 4)["nodes"]} - {a, b, c}
+        client.do("kill", node=new)
+        client.until(lambda frame: any(node["id"] == new and not node["answers"] for node in frame["nodes"]))
+        assert "hashslot cluster forget" in client.do("remove", node=new)
+        client.until(lambda frame: len(frame["nodes"]) == 3)
+        client.do("kill", node=f"{a},{b}")
+        client.until(lambda frame: any("no replica can be elected" in text for text in client.log))
+        assert "still owns" in client.do("remove", node=a)
+        client.do("kill", node=c)
+        client.until(lambda frame: not any(node["answers"] for node in frame["nodes"]))
+        assert "--load zipf:1.1,rate=120" in client.do("load", load="rate=120")
+        client.close()

@@ -127,6 +127,11 @@ def test_hot_spot_gets_its_share_in_its_slots() -> None:
     assert all(4000 <= key_slot(key.encode()) < 6048 for key in hot)
 
 
+def test_hot_spot_from_the_last_slot_stays_at_the_end() -> None:
+    sampler = RequestSampler(LoadSpec(hot=1, hotslot=16_383), random.Random(1))
+    assert all(key_slot(key.encode()) >= 14_336 for _, key, *_ in draw(sampler, 200))
+
+
 def send_one_by_one(nodes: FakeNodes, keys: str) -> LoadGenerator:
     async def run() -> LoadGenerator:
         client = LoadGenerator(nodes.install(), LoadSpec(), random.Random(1))

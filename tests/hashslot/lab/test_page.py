@@ -25,7 +25,8 @@ class FakeLab:
 
     def __init__(self) -> None:
         self.metrics, self.t, self.requests = LabMetrics(), 0.0, []
-        self.metrics.on_slot_stats(100, 1, 5000)
+        for at_s in (0, 1):
+            self.metrics.on_slot_stats(at_s, 100, 1, 5000 * at_s)
         self.server = LabHttpServer(("127.0.0.1", 0), FrameBroadcaster(), self._get_full_frame, self._handle_post)
 
     def _get_full_frame(self):
@@ -98,6 +99,7 @@ def test_links_show_lag_in_sync_state_and_partitions(browser: Any) -> None:
             (make_stats(offset=2000), {}, "async · lag 1.5 kB"),
             (make_stats(sync_mode="active", sync_replica_ids=(C,)), {}, "in sync"),
             (make_stats(sync_mode="active"), {"cut_links": [[A, C]]}, "link cut · out of sync"),
+            (make_stats(sync_mode="active", sync_replica_ids=(C,)), {"killed": [A]}, "link down · was in sync"),
             (make_stats(offset=700), {"lagging": [C]}, "lagging · lag 200 B"),
             (make_stats(offset=600), {"partitioned": [A]}, "link cut · lag 100 B"),
         ):
@@ -166,7 +168,8 @@ def test_page_does_not_grow_over_ten_minutes_of_frames(browser: Any) -> None:
 
         def measure_after(first: int, last: int) -> tuple[int, int]:
             for at in range(first, last):
-                lab.metrics.on_slot_stats(at, at, at)
+                for at_s in (0, 1):
+                    lab.metrics.on_slot_stats(at_s, at, at, at * at_s)
                 lab.publish(FIRST, [("failed", f"event {at}")], at % 25 == 0)
                 if at % 50 == 49:
                     page.locator("#events").get_by_text(f"event {at}", exact=True).wait_for()
@@ -205,9 +208,39 @@ def test_lag_button_beside_the_delay_sends_the_delay(browser: Any) -> None:
     with open_fake_lab(browser) as (lab, page):
         page.select_option("#chosen", C)
         page.fill("#delay", "250")
-        page.get_by_role("button", name="Lag by the delay").click()
+        page.get_by_role("button", name="Slow apply").click()
         page.get_by_role("alert").get_by_text("refused").wait_for()
         assert lab.requests == [{"action": "lag", "node": C, "ms": "250"}]
+
+
+def test_delays_are_shown_even_if_they_outlast_the_polls(browser: Any) -> None:
+    with open_fake_lab(browser) as (lab, page):
+        faults = {"slow": [[A, 1200, True]], "lagging": [C], "lag_ms": [[C, 250]]}
+        lab.publish(make_sample(2.0, HEALTHY, FIRST, silent=A), faults=faults)
+        page.locator(".node", has_text="slow +1200").wait_for()
+        assert page.locator("#nodes td:nth-child(2)").all_inner_texts() == ["slow +1200\xa0ms", "lagging +250\xa0ms", "up"]
+        assert page.locator(".node.down").count() == 0 and page.is_enabled("[data-action=slow]")
+
+
+def test_load_form_keeps_the_rate_max_and_is_named_when_there_is_no_load(browser: Any) -> None:
+    with open_fake_lab(browser) as (lab, page):
+        lab.publish(FIRST, load={"text": "none", "rate": 0})
+        page.locator("#load-note", has_text="Raise Requests/s").wait_for()
+        lab.publish(FIRST, load={"text": "zipf:1.1,rate=max", "rate": 500, "is_paced": False})
+        page.locator("#load-note", has_text="rate=max").wait_for()
+        page.fill("[name=skew]", "2")
+        page.click("#load-form button")
+        page.get_by_role("alert").get_by_text("refused").wait_for()
+        assert lab.requests == [{"action": "load", "load": "rate=max,skew=2"}]
+
+
+def test_dead_node_without_slots_is_no_shard_and_can_be_removed(browser: Any) -> None:
+    with open_fake_lab(browser) as (lab, page):
+        lab.metrics = LabMetrics()  # The lab has not seen the failover.
+        promoted = {A: "master,fail - 0 0 1 disconnected", B: HEALTHY[B], C: "master - 0 0 5 connected 0-9999"}
+        lab.publish(make_sample(2.0, promoted, FIRST, silent=A))
+        page.locator(".shard", has_text="No shard").locator(".node").click()
+        assert page.is_enabled("[data-action=remove]")
 
 
 def test_spaces_separate_the_slots_to_move(browser: Any) -> None:

@@ -2,6 +2,7 @@
 
 import base64
 import io
+from random import Random
 from types import SimpleNamespace
 
 import pytest
@@ -49,7 +50,7 @@ def test_failover_events_appear_in_order() -> None:
 
 def test_failover_keeps_the_shard_together_and_moves_no_keys() -> None:
     metrics = LabMetrics()
-    metrics.on_slot_stats(5, 356, None)
+    metrics.on_slot_stats(1.0, 5, 356, None)
     shards = [{"number": 0, "nodes": [A, C]}, {"number": 1, "nodes": [B]}]
     silent = metrics.build_frame(make_sample(1.5, HEALTHY, FIRST, silent=A), [], False)
     assert (silent["shards"], silent["unserved"]) == (shards, [[0, 9999]])
@@ -158,7 +159,7 @@ def test_topology_is_kept_when_no_node_responds() -> None:
 def test_migrating_slots_and_moved_keys_are_reported() -> None:
     metrics = LabMetrics()
     for slot in range(10):
-        metrics.on_slot_stats(slot, 5, None)
+        metrics.on_slot_stats(1.0, slot, 5, None)
     open_slot = {**HEALTHY, A: f"master - 0 0 1 connected 0-9999 [7->-{B}]"}
     moving = make_sample(2.0, open_slot, FIRST)
     assert format_events(detect_events(FIRST, moving)) == ["moving: slot 7 migrating from 127.0.0.1:7000 to 127.0.0.1:7001"]
@@ -195,7 +196,7 @@ def test_redirects_are_reported_when_they_stop_or_after_ten_seconds() -> None:
 
 def test_terminal_view_shows_as_much_as_fits() -> None:
     metrics = LabMetrics()
-    metrics.on_slot_stats(0, 100, None)
+    metrics.on_slot_stats(1.0, 0, 100, None)
     client = {"p50": 1.5, "p99": 2.0, "p999": 3.0, "requests": 50, "errors_in_all": 1, "redirects_in_all": 2}
     news = [LabEvent(float(at), "votes", f"127.0.0.1:7001 votes {at}") for at in range(100)]
     frame = metrics.build_frame(FIRST, news, True) | {"load": {"text": "zipf:1.1"}, "client": client}
@@ -244,11 +245,39 @@ def test_rates_start_again_with_a_new_process_or_role(change: dict[str, str]) ->
 
 def test_total_of_a_new_owner_or_process_is_not_taken_for_recent_load() -> None:
     metrics, peaks = LabMetrics(), []
-    for owner, run_id, total in ((A, "1", 50), (C, "1", 9000), (C, "1", 9060), (C, "2", 20_000), (C, "2", 20_070)):
+    readings = ((A, "1", 700), (A, "1", 750), (C, "1", 9000), (C, "1", 9060), (C, "2", 20_000), (C, "2", 20_070))
+    for at_s, (owner, run_id, total) in enumerate(readings):
         metrics.on_node_stats(1.0, owner, make_stats(run_id=run_id))
-        metrics.on_slot_stats(4, 1, total, owner)
+        metrics.on_slot_stats(at_s, 4, 1, total, owner)
         peaks.append(metrics.build_frame(FIRST, [], True)["heat_max"])
-    assert peaks == [50, 50, 60, 60, 70]
+    assert peaks == [1, 50, 50, 60, 60, 70]  # At first, there is only the number of keys.
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_heat_is_the_rate_of_each_slot_whichever_polls_its_owner_misses(seed: int) -> None:
+    random, metrics, rates = Random(seed), LabMetrics(), {10: 100, 20: 3000}
+    for at_s in range(5, 300, 5):
+        for slot, rate in rates.items():
+            if random.random() < 0.3:
+                metrics.on_slot_stats(at_s, slot, 0, 10**6 + rate * at_s, str(slot))
+        frame = metrics.build_frame(ClusterSample(at_s), [], True)
+        heat = base64.b64decode(frame["heat"])
+        for slot, rate in rates.items():
+            assert not heat[slot] or (1 + frame["heat_max"]) ** (heat[slot] / 255) - 1 == pytest.approx(rate, rel=0.05)
+        assert not any(heat) or at_s - 75 <= frame["heat_period"][0] < frame["heat_period"][1] <= at_s
+
+
+def test_missing_majority_is_explained_once() -> None:
+    def sample(at_s: float, flags: str) -> ClusterSample:
+        lines = {
+            A: f"master{flags} - 0 0 1 connected 0-4999", B: "master - 0 0 2 connected 5000-9999",
+            C: f"master{flags} - 0 0 3 connected 10000-16383",
+        }  # fmt: skip
+        return build_sample(at_s, [observe_view(format_cluster_nodes(B, lines))], FIRST)
+
+    silent, suspected = sample(2.0, ""), sample(3.0, ",fail?")
+    assert "2 of the 3 primaries, and 1 primary is left" in format_events(detect_events(silent, suspected))[-1]
+    assert detect_events(suspected, sample(4.0, ",fail?")) == []
 
 
 def test_added_shard_gets_the_next_number_although_its_replica_has_joined_first() -> None:
@@ -268,12 +297,12 @@ def test_node_with_a_new_id_at_the_same_address_has_not_left() -> None:
 
 def test_heat_map_uses_key_counts_until_request_bytes_are_reported() -> None:
     metrics = LabMetrics()
-    metrics.on_slot_stats(3, 100, None)
+    metrics.on_slot_stats(1.0, 3, 100, None)
     frame = metrics.build_frame(FIRST, [], True)
     heat = base64.b64decode(frame["heat"])
     assert (len(heat), heat[3], sum(heat), frame["heat_of"]) == (16_384, 255, 255, "keys")
-    metrics.on_slot_stats(4, 1, 50)
-    metrics.on_slot_stats(4, 1, 60)
+    metrics.on_slot_stats(1.0, 4, 1, 50)
+    metrics.on_slot_stats(2.0, 4, 1, 60)
     frame = metrics.build_frame(FIRST, [], True)
     assert (base64.b64decode(frame["heat"])[3:5], frame["heat_of"]) == (b"\0\xff", "request bytes")
 
