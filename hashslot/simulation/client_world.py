@@ -284,6 +284,7 @@ class ClientWorld(World):
         """Return the writes with which `shard` goes on once all faults have ended.
 
         Those are the writes of its latest primary. If that has stopped or restarted, they are the best remaining copy.
+        A partitioned primary still counts in the last moments before it is replaced, because a heal would race the election.
         """
         hosts = self._list_running_hosts(shard)
         primaries = [host for host in self.hosts[shard :: self.primary_count] if host.cluster.myself.owns_slots]

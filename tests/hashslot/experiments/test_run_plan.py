@@ -220,7 +220,7 @@ def test_manual_names_every_parameter_step_and_metric():
 
 def test_guides_table_of_questions_has_valid_commands():
     lines = re.findall(r"\? \| `(.+?)` \|", read_page("docs/experiments.md"))
-    assert len(lines) == 8
+    assert len(lines) == 11
     for line in lines:
         line = re.sub(r" cluster=\S+", "", line)  # It is only a placeholder.
         assert CliRunner().invoke(cli.experiment, [*line.split(), "--show"]).exit_code == 0, line
