@@ -324,10 +324,7 @@ class SimulatedCluster:
         The keys are `without_owner_ms` (the longest write outage of any shard), the numbers of `acknowledged`,
         `lost`, `unknown` and `refused` writes, and `write_p50_ms` and `write_p99_ms` if any write was acknowledged.
         `needless_failovers` counts the primaries that were replaced although they were only slow, or paused for a while.
-
-        If `recovered` is false, some shard is still down, and `without_owner_ms` is only its outage so far. The writes
-        that such a shard still holds are `unreachable`. `shard1_outage_ms` is the longest outage of the shard of p1, or
-        None if it is still down, and so on.
+        Unless the cluster has `recovered`, the outage is a lower bound, and writes may be `unreachable`.
         """
         return self._world.compute_metrics()
 

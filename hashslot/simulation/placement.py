@@ -249,10 +249,7 @@ def place_keys(
 
 
 def measure_chance_imbalance(weights: Mapping[bytes, float], nodes: int) -> tuple[float, float]:
-    """Return the 5th and 95th percentile of the busiest node's load over the mean, if each hash tag gets a random node.
-
-    Schemes whose results lie in this range differ only by luck. `weights` has the load of each key.
-    """
+    """Return the 5th and 95th percentile of the busiest node's load over the mean, under random placement."""
     tags = defaultdict[bytes, float](float)
     for key, weight in weights.items():
         tags[hash_tag(key)] += weight
