@@ -210,6 +210,8 @@ class ScriptCalls:
             if debugger is not None:
                 debugger.on_command_rejected(error)
             return CommandError(error.text)  # A new one, without a traceback that refers to this frame.
+        if command.key_index:
+            self._core.stats.script_calls += 1
         try:
             reply = self._executor.call(command, args)
         except CommandError as error:

@@ -37,7 +37,7 @@ class RateSampler:
 
 @shared_slots(
     "STATS",
-    "net_input_bytes net_output_bytes total_reads_processed total_writes_processed keyspace_hits "
+    "net_input_bytes net_output_bytes total_reads_processed total_writes_processed script_calls keyspace_hits "
     "keyspace_misses evicted_keys expired_keys event_loop_cycles event_loop_ns net_repl_input_bytes net_repl_output_bytes",
 )
 @dataclass(slots=True)
@@ -65,6 +65,8 @@ class Stats:
     evicted_scripts: int = 0
     lazyfreed_objects: int = 0
     """Values that were freed incrementally."""
+    script_calls: int = 0
+    """The commands with keys that scripts have run. INFO commandstats counts them like clients' requests."""
     keyspace_hits: int = 0
     keyspace_misses: int = 0
     query_buffer_limit_disconnections: int = 0

@@ -379,9 +379,10 @@ def _format_stats_section(node: Node) -> str:
 
 
 def _format_later_stats_fields(node: Node, commands_ns: int) -> str:
-    """Format the fields of INFO stats about the event loop, the slow log and ACLs. All commands have taken `commands_ns`.
+    """Format the fields of INFO stats about the event loop, scripts, the slow log and ACLs.
 
-    With the Python engine, each chunk read from a client counts as one cycle of the event loop.
+    All commands have taken `commands_ns`. With the Python engine, each chunk read from a client counts as one cycle of the
+    event loop.
     """
     stats, slow, count_denials = node.stats, node.command_log.slow, node.stats.denied.get
     cycles_per_second = stats.event_loop_cycle_rate.per_second
@@ -392,6 +393,7 @@ def _format_later_stats_fields(node: Node, commands_ns: int) -> str:
         f"eventloop_duration_cmd_sum:{commands_ns // 1000}\r\n"
         f"instantaneous_eventloop_cycles_per_sec:{int(cycles_per_second)}\r\n"
         f"instantaneous_eventloop_duration_usec:{cycle_us}\r\n"
+        f"script_calls_with_keys:{stats.script_calls}\r\n"
         f"slowlog_commands_count:{slow.count}\r\n"
         f"slowlog_commands_time_ms_max:{slow.worst / 1000:.2f}\r\n"
         f"slowlog_commands_time_ms_sum:{slow.total / 1000:.2f}\r\n"

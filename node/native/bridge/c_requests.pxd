@@ -125,7 +125,7 @@ cdef extern from "net/engine.h":
         int evict_policy, samples
         uint64_t evict_ticks
         bint lazy_eviction
-        int64_t changes, evicted, expired
+        int64_t changes, evicted, expired, script_calls
         Command *unflushed_commands
         double ns_per_tick
         bint tracks_latency

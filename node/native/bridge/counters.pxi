@@ -66,7 +66,8 @@ cdef class NativeCounters:
         cdef int attr
         self.pending[STATS_KEYSPACE_HITS], self.pending[STATS_KEYSPACE_MISSES] = self.context.hits, self.context.misses
         self.pending[STATS_EVICTED_KEYS], self.pending[STATS_EXPIRED_KEYS] = engine.evicted, engine.expired
-        self.context.hits = self.context.misses = engine.evicted = engine.expired = 0
+        self.pending[STATS_SCRIPT_CALLS] = engine.script_calls
+        self.context.hits = self.context.misses = engine.evicted = engine.expired = engine.script_calls = 0
         for attr in range(STATS_ATTRS):
             attr_add_int(self.stats, &STATS_CLASS, attr, self.pending[attr])
             self.pending[attr] = 0

@@ -134,6 +134,7 @@ struct Engine {
 
     /* Statistics */
     int64_t changes, evicted, expired; /* not flushed to Python yet */
+    int64_t script_calls;              /* the same, for the commands with keys that scripts have run natively */
     Command *unflushed_commands;       /* head of the list of commands with unflushed counters */
     double ns_per_tick;                /* the unit of ticks_now */
     int tracks_latency;                /* the latency-tracking setting */

@@ -336,6 +336,7 @@ bool dispatch_script_call(Call *call, ScriptState *script, int argc, Slice *argv
         call->resp = client_resp;
         if (status != DECLINED) {
             script->has_written |= r.command->reveals == REVEALS_WRITE;
+            engine->script_calls += r.command->key_index != 0;
             return true;
         }
     }
