@@ -1,19 +1,24 @@
-"""Start and check the clusters that versions 0.5.0 to 0.7.0 have stored. All of them have the same contents."""
+"""Start and check the clusters that versions 0.5.0 to 0.8.0 have stored. All of them have the same contents."""
 
 import json
+import os
 import shutil
+import signal
 import socket
 from contextlib import ExitStack, contextmanager
 
 import pytest
+from redis.cluster import RedisCluster
 
 from deploy import entrypoint
 from deploy.image import network
 from deploy.image.variables import Variables
 from hashslot.cluster.startup.nodes_conf import parse_nodes_conf
+from hashslot.node.persistence.storage import get_written_aof_storage
 from tests.support.admin_tool import run
 from tests.support.processes.forked import fork
 from tests.support.processes.polling import until
+from tests.support.processes.up import is_alive
 from tests.system.released.replies import connect, read_contents
 from tests.system.released.versions import get_directory
 
@@ -46,6 +51,28 @@ def check_cluster(ports, expected):
     until(lambda: run("check", f"127.0.0.1:{ports[0]}"), "healthy", 40, interval_s=0.2)
     assert until(lambda: read_role(ports, b"master"), "serving", 30) == expected
     until(has_copy, "replicated", 30)
+
+
+def check_synchronous(ports, expected):
+    def count_states():
+        infos = [call(port, "INFO", "replication") for port in ports]
+        return [sum(b"sync_state:%s" % state in info for info in infos) for state in (b"active", b"in-sync")]
+
+    until(lambda: count_states() == [3, 3], "synchronous", 40)
+    assert {call(port, "CONFIG", "GET", "appendfsync")[1] for port in ports} == {b"always"}
+    check_cluster(ports, expected)
+
+
+def write_and_lose_power(ports, directory):
+    """Write a key, kill all nodes, and make their files in `directory` stem from an earlier boot of the machine."""
+    with RedisCluster("127.0.0.1", ports[0]) as client:
+        client.set("{b}new", "upgraded")
+        pids = [info["process_id"] for info in client.info("server", target_nodes=client.ALL_NODES).values()]
+    for pid in pids:
+        os.kill(pid, signal.SIGKILL)
+    until(lambda: not any(map(is_alive, pids)), "killed")
+    for path in directory.glob("*/nodes.conf"):
+        path.write_text(path.read_text().replace(get_written_aof_storage(), "aof-earlier-boot"))
 
 
 def find_second_shard(ports):

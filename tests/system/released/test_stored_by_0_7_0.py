@@ -11,19 +11,21 @@ locks were left out.
 | backup | `hashslot cluster backup` of a new cluster with the same keys. |
 """
 
-import os
 import shutil
-import signal
 from contextlib import ExitStack
 
 import pytest
-from redis.cluster import RedisCluster
 
-from hashslot.node.persistence.storage import get_written_aof_storage
 from tests.support.admin_tool import run
-from tests.support.processes.polling import until
-from tests.support.processes.up import UpProcess, is_alive
-from tests.system.released.stored_clusters import CONTENTS, WITH_NEW_KEY, call, check_cluster, start_member
+from tests.support.processes.up import UpProcess
+from tests.system.released.stored_clusters import (
+    CONTENTS,
+    WITH_NEW_KEY,
+    check_cluster,
+    check_synchronous,
+    start_member,
+    write_and_lose_power,
+)
 from tests.system.released.versions import get_directory
 
 pytestmark = pytest.mark.real
@@ -33,28 +35,6 @@ PORTS = range(19421, 19427)
 COMPOSE_PORTS = range(19431, 19437)
 COMPOSE_COMMAND = ["--cluster-node-timeout", "5000", "--appendonly", "yes"]
 NOTICE = "becomes synchronous"
-
-
-def check_synchronous(ports, expected):
-    def count_states():
-        infos = [call(port, "INFO", "replication") for port in ports]
-        return [sum(b"sync_state:%s" % state in info for info in infos) for state in (b"active", b"in-sync")]
-
-    until(lambda: count_states() == [3, 3], "synchronous", 40)
-    assert {call(port, "CONFIG", "GET", "appendfsync")[1] for port in ports} == {b"always"}
-    check_cluster(ports, expected)
-
-
-def write_and_lose_power(ports, directory):
-    """Write a key, kill all nodes, and make their files in `directory` stem from an earlier boot of the machine."""
-    with RedisCluster("127.0.0.1", ports[0]) as client:
-        client.set("{b}new", "upgraded")
-        pids = [info["process_id"] for info in client.info("server", target_nodes=client.ALL_NODES).values()]
-    for pid in pids:
-        os.kill(pid, signal.SIGKILL)
-    until(lambda: not any(map(is_alive, pids)), "killed")
-    for path in directory.glob("*/nodes.conf"):
-        path.write_text(path.read_text().replace(get_written_aof_storage(), "aof-earlier-boot"))
 
 
 def test_directory_becomes_synchronous_and_then_survives_a_power_loss(tmp_path):

@@ -12,7 +12,8 @@ COMMITS = {
     "0.5.0": "e76d159a",
     "0.6.0": "d3a90f9b",
     "0.7.0": "76781024",
-    "0.8.0": "v0.8.0",
+    "0.8.0": "22374701",
+    "0.9.0": "v0.9.0",
 }
 """The commit or tag of each version, oldest first. The two development versions report themselves as 0.1.0."""
 
