@@ -263,15 +263,22 @@ def measure_commands(
 
 @main.command("report", epilog=f"Sections: {', '.join(SECTIONS)}.")
 @click.argument("sections", nargs=-1, type=click.Choice(list(SECTIONS)), metavar="[SECTION]...")
-def rewrite_report(sections: Sequence[str]) -> None:
+@click.option(
+    "--previous",
+    required=True,
+    type=click.Path(exists=True, path_type=Path),
+    help="The last release: its built checkout, or its installed `hashslot` program.",
+)
+def rewrite_report(sections: Sequence[str], previous: Path) -> None:
     """Measure and rewrite the tables of the benchmark report, or only those of each SECTION.
 
     All sections together take up to an hour. They need Linux, root, and a machine that runs nothing else.
     """
     with _show_progress("checking the machine") as show_status:
-        remaining = report.rewrite(sections, _parse_servers("redis,redis8,valkey,hashslot"), show_status)
+        kinds = [*_parse_servers("redis,redis8,valkey,hashslot"), prepare_previous(previous.absolute())]
+        remaining = report.rewrite(sections, kinds, show_status)
     if remaining:
-        command = f"python -m tests.bench report {' '.join(remaining)}"
+        command = f"python -m tests.bench report --previous {previous} {' '.join(remaining)}"
         sys.exit(f"Some sections have no figures now. Fix any errors above, and run: {command}")
 
 

@@ -4,13 +4,13 @@ import contextlib
 import statistics
 import time
 from collections.abc import Sequence
-from itertools import batched, chain
+from itertools import batched, chain, product
 from typing import Any
 
 from hashslot.cluster.slots import key_slot
 from tests.bench.comparison import BenchPlan, Comparison
 from tests.bench.errors import BenchError
-from tests.bench.servers import OURS, BenchServer, find_module_reference, start_empty_server, start_servers
+from tests.bench.servers import OURS, PREVIOUS, BenchServer, find_module_reference, start_empty_server, start_servers
 from tests.bench.tables import Cell, ResultTable, rate_against_target
 from tests.support.generators.command_rows import CLUSTER_ROWS, CORE_ROWS, DATA_ROWS, MODULE_ROWS, ROWS
 from tests.support.generators.row_format import SIZES, Row, RowRun
@@ -79,6 +79,7 @@ def _measure_run(plan: BenchPlan, run: RowRun, sessions: Sessions, results: Comp
         cpu_us, replies[server.kind.name] = _time_run(run, server, sessions[server])
         results.add(text, str(run.size), server.kind.name, cpu_us)
     ours = replies.pop(OURS, None)
+    replies.pop(PREVIOUS, None)  # Only real servers judge a reply.
     if run.row.varies or ours is None or not replies:
         return
     if not any(theirs[: len(ours)] == ours[: len(theirs)] for theirs in replies.values()):
@@ -171,6 +172,13 @@ def _build_summary(results: Comparison, sizes: list[str]) -> ResultTable:
         for size in sizes:
             if ratios := [ratio for text in texts & results.samples.keys() if (ratio := results.compute_ratio(text, size))]:
                 summary.rows.append(_build_summary_row(f"{kind}, size {int(size):,}", ratios, mean_target, worst_target))
+    changes = [
+        medians[OURS] / medians[PREVIOUS]
+        for text, size in product(results.samples, sizes)
+        if PREVIOUS in (medians := results.get_medians(text, size))
+    ]
+    if changes:
+        summary.rows.append(_build_summary_row(f"all rows, relative to the {PREVIOUS}", changes, 1.0, 1.1))
     alone = [text for text in results.samples if not any(results.compute_ratio(text, size) for size in sizes)]
     if alone:
         summary.note = f"No other server ran these: {', '.join(dict.fromkeys(text.split()[0] for text in alone))}."

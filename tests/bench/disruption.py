@@ -28,7 +28,7 @@ from redis.exceptions import RedisClusterException
 from rich.console import Console
 
 from tests.bench.comparison import require, rotate
-from tests.bench.servers import NAMES, OURS, find_real_server, prepare_hashslot
+from tests.bench.servers import HASHSLOT_NAMES, NAMES, OURS, find_real_server, prepare_hashslot
 from tests.bench.tables import Cell, ResultTable, format_number, rate_against_target
 from tests.support.processes.cluster import NODES, PRIMARIES, WAIT_S, Key, ProcessCluster, key_in_shard
 from tests.support.processes.polling import until
@@ -40,7 +40,6 @@ _SLOW_FSYNC_MS = 3000
 _SLOW_PERIOD_S = 7.0
 _SETTINGS = {"appendonly": "yes", "shutdown-on-sigterm": "failover"}
 _SYNCHRONOUS_SETTINGS = _SETTINGS | {"sync-eligible": "yes", "appendfsync": "always"}
-_SYNCHRONOUS = "hashslot, synchronous"
 _NODE_TIMEOUT_MS = 5000
 _KEYS_PER_BATCH = 1000
 _REQUEST_INTERVAL_S = 0.002
@@ -53,7 +52,7 @@ class SlowDiskCluster(ProcessCluster):
     """Six nodes of `program`, whose fsyncs are delayed by the compiled `library`."""
 
     def __init__(self, directory: Path, program: ServerProgram, settings: dict[str, str], library: Path) -> None:
-        kind = "hashslot" if program.name == OURS else "valkey"
+        kind = "hashslot" if program.name in HASHSLOT_NAMES else "valkey"
         super().__init__(directory, [kind] * NODES, formed_by="files", timeout_ms=_NODE_TIMEOUT_MS, settings=settings)
         self.program = program
         self._library = library
@@ -219,10 +218,14 @@ def compile_fsync_delay(directory: Path) -> Path:
 def measure(
     programs: Sequence[ServerProgram], names: Sequence[str], rounds: int, keys: int, show_status: Callable[[str], None]
 ) -> ResultTable:
-    """Measure the events `names` on clusters of `programs`, which are Valkey and hashslot. They take turns."""
+    """Measure the events `names` on clusters of `programs`, which are Valkey and versions of hashslot. They take turns."""
     logging.getLogger("redis").setLevel(logging.ERROR)  # The client warns of every node that is down.
     setups = {program.name: (program, _SETTINGS) for program in programs}
-    setups[_SYNCHRONOUS] = setups[OURS][0], _SYNCHRONOUS_SETTINGS
+    setups |= {
+        f"{program.name}, synchronous": (program, _SYNCHRONOUS_SETTINGS)
+        for program in programs
+        if program.name in HASHSLOT_NAMES
+    }
     waits_ms: dict[tuple[str, str], list[float]] = {}
     with tempfile.TemporaryDirectory(prefix="hashslot-disruption-") as temporary, contextlib.ExitStack() as stack:
         library = compile_fsync_delay(Path(temporary))
@@ -236,16 +239,18 @@ def measure(
                 wait_ms = measure_event(clusters[column], EVENTS[name])
                 waits_ms.setdefault((name, column), []).append(wait_ms)
                 show_status(f"{name}, round {number + 1}, {column}: {wait_ms:.0f} ms")
-    columns = NAMES["valkey"], OURS, _SYNCHRONOUS
-    rows = [_build_row(EVENTS[name], *(statistics.median(waits_ms[name, column]) for column in columns)) for name in names]
+    rows = [
+        _build_row(EVENTS[name], {column: statistics.median(waits_ms[name, column]) for column in clusters})
+        for name in names
+    ]
     note = f"Medians of {rounds} rounds, with {keys:,} keys and fsyncs of {FSYNC_MS} ms."
-    return ResultTable("The longest wait of a client, in ms", ["Event", *columns[:2], "ratio", _SYNCHRONOUS], rows, note)
+    return ResultTable("The longest wait of a client, in ms", ["Event", *clusters, "ratio"], rows, note)
 
 
-def _build_row(event: Event, valkey_ms: float, ours_ms: float, synchronous_ms: float) -> Sequence[Cell]:
-    ratio = ours_ms / valkey_ms
+def _build_row(event: Event, waits_ms: dict[str, float]) -> Sequence[Cell]:
+    ratio = waits_ms[OURS] / waits_ms[NAMES["valkey"]]
     rating = f"{ratio:.2f}" if event.target is None else rate_against_target(ratio, event.target)
-    return [event.description, format_number(valkey_ms), format_number(ours_ms), rating, format_number(synchronous_ms)]
+    return [event.description, *map(format_number, waits_ms.values()), rating]
 
 
 @click.command(help=__doc__)

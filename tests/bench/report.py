@@ -18,7 +18,7 @@ from hashslot.node.base.version import HASHSLOT_VERSION
 from tests.bench.comparison import MODES, BenchPlan, require
 from tests.bench.quiet_machine import wait_until_quiet
 from tests.bench.report_sections import REPORT, SECTIONS
-from tests.bench.servers import OURS, describe_platform, read_version
+from tests.bench.servers import OURS, PREVIOUS, describe_platform, read_version
 from tests.support.processes.namespaces import missing_requirement
 from tests.support.processes.servers import ServerProgram
 
@@ -62,8 +62,8 @@ def describe_conditions(kinds: Sequence[ServerProgram]) -> str:
     require(not missing_requirement(), missing_requirement())
     versions = {kind.name: read_version(kind) for kind in kinds}
     require(
-        versions.pop(OURS) == "engine native",
-        "the native engine is off: run deploy/build_native.py, and unset HASHSLOT_NATIVE",
+        versions.pop(OURS).endswith("engine native") and versions[PREVIOUS].endswith("engine native"),
+        "a native engine is off: run deploy/build_native.py in both checkouts, and unset HASHSLOT_NATIVE",
     )
     others = ", ".join(f"{name} ({version})" for name, version in versions.items())
     return (

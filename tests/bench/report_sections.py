@@ -12,10 +12,11 @@ from tests.bench import (
     durability,
     fixtures,
     memory_targets,
+    move_duration,
     simulator_accuracy,
 )
 from tests.bench.comparison import BenchPlan, require
-from tests.bench.servers import NAMES, OURS
+from tests.bench.servers import NAMES, OURS, PREVIOUS
 from tests.bench.tables import ResultTable
 from tests.support.faults.trial import MODES
 from tests.support.generators.command_rows import ROWS
@@ -75,7 +76,7 @@ def _measure_lost_writes(plan: BenchPlan) -> list[ResultTable]:
 
 
 def _measure_disruption(plan: BenchPlan) -> list[ResultTable]:
-    programs = _select_servers(plan, "valkey", OURS)
+    programs = _select_servers(plan, "valkey", PREVIOUS, OURS)
     return [disruption.measure(programs, list(disruption.EVENTS), plan.rounds, disruption.KEYS, plan.show_status)]
 
 
@@ -88,6 +89,7 @@ SECTIONS = {
     "cluster-sync": Section(partial(_measure_apps, "cluster-sync"), rounds=3, share=0.3),
     "lost-writes": Section(_measure_lost_writes, page=ROOT / "docs" / "durability.md"),
     "disruption": Section(_measure_disruption, rounds=5),
+    "moves": Section(lambda plan: [move_duration.measure()]),
     "backups": Section(lambda plan: [backups.measure(OURS, keys=1_000_000, list_mib=0)]),
     "keys-held": Section(lambda plan: [memory_targets.measure_keys_held([2, 10, 32, 100])]),
     "fixtures": Section(lambda plan: fixtures.measure(plan.rounds), rounds=3),

@@ -257,10 +257,12 @@ def start_without_waiting(directory: Path, kind: ServerProgram, *options: str) -
 
 
 def read_version(kind: ServerProgram) -> str:
-    """Start a server and return its version, or the engine in use for hashslot."""
+    """Start a server and return its version, with the engine in use for hashslot."""
     with start_empty_server(kind) as running:
         server = running.info("server")
-        return f"engine {server['engine']}" if "engine" in server else server.get("valkey_version", server["redis_version"])
+        if "engine" in server:
+            return f"{server['hashslot_version']}, engine {server['engine']}"
+        return server.get("valkey_version", server["redis_version"])
 
 
 @contextlib.contextmanager
