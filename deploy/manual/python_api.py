@@ -176,7 +176,10 @@ def _describe_tools() -> Iterator[str]:
     yield from _describe_members(4, "simulate.KeySource.", simulate.KeySource, "description")
     yield from _describe(3, "simulate.SlotLayout", simulate.SlotLayout)
     yield from _describe_members(
-        4, "simulate.SlotLayout.", simulate.SlotLayout, "shares moved_keys save measure_by rebalance resize"
+        4,
+        "simulate.SlotLayout.",
+        simulate.SlotLayout,
+        "shares memory notes moves moved_keys describe_moves save measure_by limit_memory rebalance resize",
     )
 
 

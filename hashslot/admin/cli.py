@@ -21,7 +21,16 @@ from hashslot.admin.options import (
 )
 from hashslot.admin.undo.commands import undo_commands
 from hashslot.formats.command_groups import GroupByTask
-from hashslot.formats.option_types import ADDRESS, ADDRESS_FOR_WRITES, NODE, NODE_WEIGHT, NODES, TIMEOUT, Duration
+from hashslot.formats.option_types import (
+    ADDRESS,
+    ADDRESS_FOR_WRITES,
+    MAX_MEMORY_OPTION,
+    NODE,
+    NODE_WEIGHT,
+    NODES,
+    TIMEOUT,
+    Duration,
+)
 
 if TYPE_CHECKING:
     from hashslot.admin.moves.slot_mover import MoveOptions
@@ -251,6 +260,7 @@ _LOAD_OPTIONS = combine_options(
         type=Duration(0.1, 86_400),
         help="How long to measure cpu or requests.  [default: 10s]",
     ),
+    MAX_MEMORY_OPTION,
     click.option("--watch", is_flag=True, help="Keep balancing by load until Ctrl-C, without asking."),
     click.option(
         "--interval",
@@ -345,6 +355,8 @@ def _check_load_options(by: str, options: dict[str, Any]) -> None:
         raise click.UsageError("--watch needs --by cpu, requests, memory or keys")
     if options["sample_s"] is not None and (options["watch"] or by not in ("cpu", "requests")):
         raise click.UsageError("--sample needs --by cpu or --by requests; with --watch, use --interval")
+    if options["max_bytes"] is not None and (options["watch"] or by == "slots"):
+        raise click.UsageError("--max-memory needs --by cpu, requests, memory or keys, and no --watch")
     for name, option in _WATCH_ONLY_OPTIONS.items():
         if options[name] is not None and not options["watch"]:
             raise click.UsageError(f"{option} needs --watch")
@@ -375,6 +387,7 @@ def _rebalance_by_load(
         _build_reporter(options),
         named_weights=named_weights,
         sample_s=options["sample_s"] or 10.0,
+        max_bytes=options["max_bytes"],
         watch=options["watch"],
     )
 

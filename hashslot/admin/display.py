@@ -8,15 +8,16 @@ import click
 
 from hashslot.cluster.slots import format_range
 from hashslot.formats.host_port import HostPort
-from hashslot.formats.quantities import format_count
+from hashslot.formats.quantities import format_bytes, format_count
 from hashslot.formats.tables import format_table
 from hashslot.health.checks import KeyCounts, Problem, Severity, format_slots
 from hashslot.health.observed import ObservedCluster, ObservedNode
 from hashslot.node.text.terminal import escape_text
 from hashslot.placement.layout import PlannedShard
 from hashslot.placement.load_plan import LoadPlan
-from hashslot.placement.moves import Move
+from hashslot.placement.moves import Move, apply_moves
 from hashslot.placement.repairs import RepairPlan
+from hashslot.placement.slot_loads import COUNTERS, MEMORY, SlotLoads
 
 _RANGES_SHOWN = 6
 
@@ -199,13 +200,22 @@ def print_slot_counts(observed: ObservedCluster, moves: Sequence[Move]) -> None:
 _LOAD_UNITS = {"cpu": "CPU us/s", "requests": "requests/s", "memory": "bytes", "keys": "keys"}
 
 
-def print_loads(observed: ObservedCluster, plan: LoadPlan, by: str, total: float) -> None:
-    """Print each primary's load before and after `plan`, whose loads are shares of `total` in the metric `by`."""
-    columns = (_LOAD_UNITS[by], "share now", *(["afterwards"] if plan.moves else []))
-    rows = []
-    for node, share in plan.before.items():
-        cells = f"{share * total:,.0f}", f"{share:.1%}", f"{abs(plan.after[node]):.1%}"
-        rows.append((observed.display_name(node), *cells[: len(columns)]))
+def print_loads(observed: ObservedCluster, loads: SlotLoads, plan: LoadPlan, by: str) -> None:
+    """Print each primary's share of the metric `by` of `loads`, and its memory, before and after `plan`."""
+    total = sum(plan.before.values())
+    seconds = loads.period_s if by in COUNTERS else 1
+    columns = {
+        _LOAD_UNITS[by]: [f"{load / seconds:,.0f}" for load in plan.before.values()],
+        "share now": [f"{load / total:.1%}" for load in plan.before.values()],
+    }
+    placements = {"memory now": observed.slots}
+    if plan.moves:
+        columns["afterwards"] = [f"{abs(plan.after[node]) / total:.1%}" for node in plan.before]
+        placements["memory afterwards"] = apply_moves(observed.slots, plan.moves)
+    if by != MEMORY and loads.has_load(MEMORY):
+        for heading, slots in placements.items():
+            columns[heading] = [format_bytes(loads.sum_slots(MEMORY, slots[node])) for node in plan.before]
+    rows = zip(map(observed.display_name, plan.before), *columns.values(), strict=True)
     print_table(("primary", *columns), rows, right=columns)
 
 

@@ -21,6 +21,7 @@ from hashslot.placement.layout import PlannedShard
 from hashslot.placement.load_plan import LoadPlan
 from hashslot.placement.moves import Move
 from hashslot.placement.repairs import RepairPlan
+from hashslot.placement.slot_loads import SlotLoads
 
 
 class Reporter:
@@ -28,11 +29,12 @@ class Reporter:
 
     Attributes:
         dry_run: Whether `confirm` is going to refuse, because the plan is only to be shown.
+        is_previewing: Whether a user reads the plan before anything moves, so that estimates are worth their cost.
         interrupt: Stops a move of slots between two steps.
         slots_moved, keys_moved: The progress of the latest moves.
     """
 
-    dry_run = False
+    dry_run = is_previewing = False
 
     def __init__(self) -> None:
         """Create the reporter of one operation."""
@@ -51,8 +53,8 @@ class Reporter:
     def report_layout(self, shards: Sequence[PlannedShard], zones: Mapping[HostPort, str]) -> None:
         """Receive the `shards` of a planned cluster, and the availability zone of each node."""
 
-    def report_loads(self, observed: ObservedCluster, plan: LoadPlan, by: str, total: float) -> None:
-        """Receive a `plan` for the `observed` cluster, whose loads are shares of `total` in the metric `by`."""
+    def report_loads(self, observed: ObservedCluster, loads: SlotLoads, plan: LoadPlan, by: str) -> None:
+        """Receive the `loads` of the `observed` cluster, and a `plan` that evens out their metric `by`."""
 
     def report_repairs(self, observed: ObservedCluster, plan: RepairPlan) -> None:
         """Receive the `plan` to repair the `observed` cluster."""
@@ -96,6 +98,7 @@ class TerminalReporter(Reporter):
         super().__init__()
         self._yes = yes
         self.dry_run = dry_run
+        self.is_previewing = dry_run or not yes
 
     def report(self, *lines: str) -> None:
         """Print `lines`."""

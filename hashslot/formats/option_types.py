@@ -67,6 +67,13 @@ def warn_about_unused_parts(address: ServerAddress) -> None:
         echo(f"Warning: {warning}", err=True)
 
 
+def _parse_size(text: str) -> int:
+    """Return the size `text` in bytes. Raises: ValueError if it is invalid."""
+    from hashslot.formats.units import parse_size
+
+    return parse_size(text)
+
+
 def _parse_address(text: str, *, writes_keys: bool = False) -> ServerAddress:
     """Parse HOST:PORT or a URL, and warn about its unused parts.
 
@@ -136,6 +143,12 @@ COUNTS = OptionType("n,n...", _parse_counts)
 TIMEOUT = Duration(0.1, 10**9)  # A socket refuses a much longer one.
 SETTING = OptionType("name=value", _parse_setting)
 
+MAX_MEMORY_OPTION = click.option(
+    "--max-memory",
+    "max_bytes",
+    type=OptionType("size", _parse_size),
+    help="When balancing by load, leave no shard with more data than this, such as 4GB.",
+)
 TAG_OPTION = click.option(
     "--tag",
     "tags",

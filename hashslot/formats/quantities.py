@@ -1,4 +1,4 @@
-"""Print counts and sizes. No I/O."""
+"""Print counts, sizes, shares and durations. No I/O."""
 
 
 def format_count(count: int, singular: str, plural: str = "") -> str:
@@ -18,3 +18,15 @@ def format_bytes(size: float) -> str:
             return f"{size:.3g} {unit}"
         size /= 1000
     return f"{size:,.1f} TB"
+
+
+def format_share(fraction: float) -> str:
+    """Return `fraction` as a percentage, with decimals only if it is small."""
+    return f"{fraction:.0%}" if fraction >= 0.095 else f"{100 * fraction:.2g}%"
+
+
+def format_seconds(duration_s: float) -> str:
+    """Return `duration_s` with about two digits, such as "0.5 s", "12 s" or "25 min"."""
+    if duration_s >= 600:
+        return f"{duration_s / 60:,.0f} min"
+    return f"{duration_s:.0f} s" if duration_s >= 9.95 else f"{duration_s:.2g} s"

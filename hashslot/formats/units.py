@@ -1,6 +1,7 @@
-"""Parse numbers with units, such as `2s`, `500 ms` and `1%`."""
+"""Parse numbers with units, such as `2s`, `500 ms`, `1%` and `4GB`."""
 
 import re
+from decimal import Decimal
 from math import isfinite
 from typing import Any
 
@@ -8,6 +9,7 @@ _UNITS = {"": 1, "ms": 1, "s": 1000, "min": 60_000, "h": 3_600_000, "%": 0.01}
 _NUMBER = re.compile(r"([+-]?(?:\d[\d_]*)?(?:\.\d+)?(?:e[+-]?\d+)?)\s*(ms|s|min|h|%|)", re.IGNORECASE)
 _TRAILING_POINT = re.compile(r"^(\d+)\.(?!\d)")
 """The point in `5.s`, which `float` allows too."""
+_SIZE = re.compile(r"(\d+(?:\.\d+)?)\s*(?:([kmgt])(i?))?b?", re.IGNORECASE)
 
 
 def parse_value(given: Any) -> int | float | str:
@@ -53,3 +55,18 @@ def parse_duration(text: str, unit: str) -> float:
     if not duration >= 0:
         raise ValueError(f"{text!r} is not a duration, such as 500ms, 30s or 2min")
     return duration
+
+
+def parse_size(text: str) -> int:
+    """Return a size such as "500MB" or "4GiB" in bytes. As in the reports, 1 kB is 1,000 bytes.
+
+    Raises: ValueError if `text` is not a size above 0.
+    """
+    size = 0
+    if match := _SIZE.fullmatch(text.strip()):
+        number, prefix, binary = match.groups("")
+        exponent = "kmgt".index(prefix.lower()) + 1 if prefix else 0
+        size = int(Decimal(number) * (1024 if binary else 1000) ** exponent)
+    if not size:
+        raise ValueError(f"{text!r} is not a size, such as 500MB or 4GiB")
+    return size

@@ -33,6 +33,15 @@ class Move(Struct, frozen=True):
         return slots_to_ranges(self.slots)
 
 
+def apply_moves(slots: SlotsByNode, moves: Iterable[Move]) -> dict[NodeId, list[int]]:
+    """Return the `slots` of each node after `moves`."""
+    owned = {node: set(own) for node, own in slots.items()}
+    for move in moves:
+        owned[move.source].difference_update(move.slots)
+        owned.setdefault(move.target, set()).update(move.slots)
+    return {node: sorted(own) for node, own in owned.items()}
+
+
 def apportion_slots(total: int, weights: Mapping[NodeId, float], current: Mapping[NodeId, int]) -> dict[NodeId, int]:
     """Divide `total` slots among nodes in proportion to `weights`, and return each node's whole number of slots.
 

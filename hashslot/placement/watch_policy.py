@@ -135,10 +135,13 @@ class WatchPolicy:
             # A request costs less on a busier node, whose caches are warm, so the samples no longer apply.
             self._history.keep_latest(0)
 
-    def on_sample(self, slots: SlotsByNode, costs: Sequence[float], now_s: float) -> WatchDecision:
+    def on_sample(
+        self, slots: SlotsByNode, costs: Sequence[float], now_s: float, key_counts: Sequence[float] | None = None
+    ) -> WatchDecision:
         """Record one measurement of the load, and return a decision on whether to move slots, and which.
 
-        `costs` has the load of each slot, and `slots` has the slots of each primary.
+        `costs` has the load of each slot, and `slots` has the slots of each primary. `key_counts` keeps the estimates of
+        empty slots from rising to those of the others.
 
         Raises: MoveError if a primary's weight is 0.
         """
@@ -157,7 +160,7 @@ class WatchPolicy:
         shares = history.compute_median_shares()
         if all(share <= fair_share * weights[node] * (1 + settings.threshold / 100) for node, share in shares.items()):
             return WatchDecision(WatchState.BALANCED, max(shares.values()))
-        estimates = history.estimate_costs()
+        estimates = history.estimate_costs(key_counts)
         plan = plan_by_load(slots, estimates, weights, threshold=settings.threshold, use_empty=False)
         state = self._judge(plan, shares)
         if state is WatchState.MOVING:

@@ -31,6 +31,7 @@ def run(
     hide_keys: bool = False,
     accept: str | Iterable[str] = (),
     target: str | os.PathLike[str] | None = None,
+    max_bytes: int | None = None,
 ) -> PlanReport:
     """Read `sources` as one workload, and report whether it runs on a cluster, what would fix it, and each shard's load.
 
@@ -45,6 +46,7 @@ def run(
         hide_keys: Replace the names of keys by placeholders, so that the report can be shared.
         accept: Known problems that are only counted, each as `KIND[:COMMAND[:KEYS]]`, such as "single-node:KEYS".
         target: Also list what this managed service would refuse: a name such as "elasticache", or a target file.
+        max_bytes: The most memory that balancing may leave on one shard.
 
     Raises: PlanError if a source cannot be read or understood, or an argument is invalid.
     """
@@ -63,6 +65,7 @@ def run(
             [tags] if isinstance(tags, str) else list(tags),
             [accept] if isinstance(accept, str) else list(accept),
             read_target(target) if target else None,
+            max_bytes,
         )
     except PlanError as error:
         raise (error.without_excerpt() if hide_keys else error) from None

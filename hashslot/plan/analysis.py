@@ -10,34 +10,30 @@ from operator import attrgetter
 from hashslot.cluster.slots import hash_tag, key_slot
 from hashslot.formats.tag_rules import TagRules
 from hashslot.node.settings.target import Target
-from hashslot.placement.load_plan import plan_by_load
-from hashslot.placement.moves import Move, SlotsByNode
+from hashslot.placement.slot_loads import KEYS, MEMORY, SlotLoads
 from hashslot.plan.options import MAX_SHARDS, PlanError
 from hashslot.plan.problems import KINDS
 from hashslot.plan.reading.sources import WorkloadSource
 from hashslot.plan.records import MAX_REPORTED_BYTES, format_key
 from hashslot.plan.reports.report import (
     AcceptedCount,
-    BalancedLayout,
     ClusterProblem,
     HotSpot,
     PlanReport,
-    ShardLayout,
     ShardLimit,
-    ShardLoad,
     SourceSummary,
 )
+from hashslot.plan.shard_layouts import ShardLayouts
 from hashslot.plan.tagging.tag_effects import TagEffects
 from hashslot.plan.tagging.tags import compile_tags
 from hashslot.plan.totals.groups import OperationGroup
 from hashslot.plan.totals.key_table import METRICS, KeyUsage, SlotTotals
-from hashslot.plan.totals.layouts import apply_moves, compute_busiest_to_mean, divide_evenly, plan_resize, sum_costs
 from hashslot.plan.totals.workload import WorkloadTotals
 from hashslot.plan.verdict import decide_verdict, list_caveats, list_doubts
 
 _TOP_COUNT = 10
 _PREFERRED_METRICS = ("requests", "memory", "bytes", "keys")
-_ESTIMATED_FIELDS = ("distinct_keys", "hot_keys", "hot_tags")
+_ESTIMATED_FIELDS = ("distinct_keys", "hot_keys", "hot_tags", "large_tags")
 
 
 def analyze_sources(
@@ -46,10 +42,12 @@ def analyze_sources(
     tags: Sequence[str],
     accept: Sequence[str],
     target: Target | None = None,
+    max_bytes: float | None = None,
 ) -> PlanReport:
     """Read `sources`, and return the report for each number of `shards`, as if keys had the hash `tags`.
 
     The problems that match the rules `accept` are only counted. Each request that `target` refuses is a problem too.
+    Balancing leaves no shard with more than `max_bytes`.
 
     Raises: PlanError if a source cannot be read or understood, or an argument is invalid.
     """
@@ -60,7 +58,7 @@ def analyze_sources(
     workload = WorkloadTotals(compile_tags(tags), accept=accept, target=target)
     for source in sources:
         workload.add_source(source)
-    return build_report(workload, list(map(summarize_source, sources)), list(dict.fromkeys(shards)))
+    return build_report(workload, list(map(summarize_source, sources)), list(dict.fromkeys(shards)), max_bytes=max_bytes)
 
 
 def summarize_source(source: WorkloadSource) -> SourceSummary:
@@ -74,7 +72,11 @@ def _format_path(name: str) -> str:
 
 
 def build_report(
-    workload: WorkloadTotals, sources: list[SourceSummary], shards: Sequence[int], doubts: Sequence[str] = ()
+    workload: WorkloadTotals,
+    sources: list[SourceSummary],
+    shards: Sequence[int],
+    doubts: Sequence[str] = (),
+    max_bytes: float | None = None,
 ) -> PlanReport:
     """Analyze `workload` and return the `hashslot plan` report, comparing each of the shard counts in `shards`.
 
@@ -85,23 +87,25 @@ def build_report(
     table = workload.keys
     tags = workload.tags
     named = table.sum_slots()
-    totals = workload.add_unnamed(named)
-    metric = _choose_metric(workload, totals, sources)
+    loads = workload.build_loads(named)
+    metric = _choose_metric(workload, loads, sources)
     representatives = table.draw_representatives(named)
-    layouts = list(map(divide_evenly, shards))
+    layouts = ShardLayouts(loads, metric, shards, max_bytes)
     groups = workload.groups.finish()
-    effects = TagEffects(workload, groups, representatives, layouts, metric)
+    effects = TagEffects(workload, groups, representatives, layouts.slots, metric)
     blocking, warnings = _list_problems(groups)
     doubts = [*doubts, *list_doubts(workload.coverage, sources, warnings)]
     by_tag = _sum_by_tag((table.usage if table.is_exact else representatives).items(), tags)
+    if not tags.rules:
+        _extrapolate_tags(by_tag, named, loads)
     hot_keys = _find_top(table.usage, "uses", tags.rename)
     return PlanReport(
         sources=sources,
         requests=workload.requests,
         checked_requests=workload.checked,
         duration_s=round(workload.duration_s, 3),
-        distinct_keys=round(sum(totals["keys"])),
-        memory=round(sum(totals["memory"])),
+        distinct_keys=round(sum(named[KEYS]) + sum(workload.unnamed[KEYS])),
+        memory=round(sum(loads.get_costs(MEMORY))),
         estimated=_list_estimated_fields(workload),
         runs_on_cluster=not blocking,
         problems=blocking,
@@ -110,18 +114,19 @@ def build_report(
         untagged_busiest_to_mean=effects.compute_balance(effects.place_keys([])[0]) if tags.rules else [],
         proposals=effects.list_proposals(),
         metric=metric,
-        layouts=[
-            _describe_layout(slots, previous, totals, metric)
-            for slots, previous in zip(layouts, [None, *layouts], strict=False)
-        ],
+        layouts=layouts.describe_sizes(),
+        current=layouts.describe_current(),
         hot_keys=hot_keys,
         hot_tags=_find_top(by_tag, "uses" if metric == "requests" else "memory", lambda tag: tag),
         large_keys=_find_top(table.usage, "memory", tags.rename) if any(named["memory"]) else [],
+        large_tags=_find_top(by_tag, MEMORY, lambda tag: tag),
         limits=[
-            _find_limit(each, totals[each], representatives, by_tag, tags, hot_keys)
+            _find_limit(each, loads.costs[each], representatives, by_tag, tags, hot_keys)
             for each in dict.fromkeys((metric, "memory"))
-            if any(totals[each])
+            if loads.has_load(each) and not loads.is_partial(each)
         ],
+        blind_spots=loads.list_blind_spots(*METRICS),
+        partial=list(filter(loads.is_partial, METRICS)),
         verdict=decide_verdict(workload.coverage, blocking, doubts),
         doubts=doubts,
         caveats=list(list_caveats(workload.coverage, warnings, workload.target)),
@@ -130,10 +135,10 @@ def build_report(
     )
 
 
-def _choose_metric(workload: WorkloadTotals, totals: SlotTotals, sources: Sequence[SourceSummary]) -> str:
+def _choose_metric(workload: WorkloadTotals, loads: SlotLoads, sources: Sequence[SourceSummary]) -> str:
     """Return the metric by which the layouts are compared. Raises: PlanError if there are neither requests nor keys."""
     for metric in _PREFERRED_METRICS:
-        if any(totals[metric]):
+        if loads.has_load(metric):
             return metric
     if workload.requests:
         return "requests"
@@ -154,7 +159,7 @@ def _list_estimated_fields(workload: WorkloadTotals) -> list[str]:
     if not workload.keys.is_exact:
         return list(_ESTIMATED_FIELDS)
     names_only_some_keys = any(workload.unnamed["keys"]) and bool(workload.keys.usage)
-    return [_ESTIMATED_FIELDS[0]] if names_only_some_keys else []
+    return ["distinct_keys", "large_tags"] if names_only_some_keys else []
 
 
 def _describe_group(group: OperationGroup) -> ClusterProblem:
@@ -162,33 +167,6 @@ def _describe_group(group: OperationGroup) -> ClusterProblem:
     source = _format_path(group.source)
     return ClusterProblem(
         group.kind, group.count, group.command, group.format_patterns(), group.example, source, group.line, group.database
-    )
-
-
-def _describe_layout(slots: SlotsByNode, previous: SlotsByNode | None, totals: SlotTotals, metric: str) -> ShardLayout:
-    """Return the load of each shard in the layout `slots`, both as it is and after balancing by `metric`.
-
-    The result also has the load that moves when the layout `previous` is resized to this one.
-    """
-
-    def sum_slots(owned: Sequence[int]) -> ShardLoad:
-        """Return the number of slots in `owned`, and their total requests, bytes, keys and memory."""
-        return ShardLoad(len(owned), *(round(sum_costs(owned, totals[each])) for each in METRICS))
-
-    def sum_moves(moves: Iterable[Move]) -> ShardLoad:
-        """Return the number of slots in `moves`, and their total requests, bytes, keys and memory."""
-        return sum_slots([slot for move in moves for slot in move.slots])
-
-    moves = plan_by_load(slots, totals[metric], threshold=0).moves
-    balanced = apply_moves(slots, moves)
-    return ShardLayout(
-        shards=len(slots),
-        busiest_to_mean=compute_busiest_to_mean(slots, totals[metric]),
-        per_shard=list(map(sum_slots, slots.values())),
-        moved=None if previous is None else sum_moves(plan_resize(previous, list(slots))),
-        balanced=BalancedLayout(
-            compute_busiest_to_mean(balanced, totals[metric]), list(map(sum_slots, balanced.values())), sum_moves(moves)
-        ),
     )
 
 
@@ -206,6 +184,16 @@ def _sum_by_tag(usages: Iterable[tuple[bytes, KeyUsage]], tags: TagRules) -> dic
             total.keys += usage.keys
             total.memory += usage.memory
     return by_tag
+
+
+def _extrapolate_tags(by_tag: Mapping[bytes, KeyUsage], named: SlotTotals, loads: SlotLoads) -> None:
+    """Divide the memory of each slot's unnamed keys in `loads` among its tags, in proportion to their `named` keys."""
+    for tag, usage in by_tag.items():
+        slot = key_slot(tag)
+        if usage.memory and named[MEMORY][slot]:
+            part = usage.memory / named[MEMORY][slot]
+            usage.keys += part * max(0, loads.get_costs(KEYS)[slot] - named[KEYS][slot])
+            usage.memory = part * loads.costs[MEMORY][slot]
 
 
 def _find_top(usages: Mapping[bytes, KeyUsage], field: str, rename: Callable[[bytes], bytes]) -> list[HotSpot]:
@@ -229,7 +217,7 @@ def _find_top(usages: Mapping[bytes, KeyUsage], field: str, rename: Callable[[by
 
 def _find_limit(
     metric: str,
-    costs: list[float],
+    costs: Sequence[float],
     keys: Mapping[bytes, KeyUsage],
     by_tag: Mapping[bytes, KeyUsage],
     tags: TagRules,

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import click
 
 from hashslot.admin.options import with_connection_options
-from hashslot.formats.option_types import COUNTS, TAG_OPTION, Duration
+from hashslot.formats.option_types import COUNTS, MAX_MEMORY_OPTION, TAG_OPTION, Duration
 from hashslot.formats.progress import ProgressBar
 from hashslot.plan import run
 from hashslot.plan.options import DEFAULT_MONITOR_S, DEFAULT_SHARDS, PlanError, format_monitor_warning
@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     help="The numbers of shards to compare.",
 )
 @TAG_OPTION
+@MAX_MEMORY_OPTION
 @click.option(
     "--for",
     "--duration",
@@ -68,6 +69,7 @@ def plan(
     sources: tuple[str, ...],
     shards: list[int],
     tags: tuple[str, ...],
+    max_bytes: int | None,
     monitor_s: float,
     target: str | None,
     check: bool,
@@ -85,6 +87,7 @@ def plan(
       hashslot plan shop.log dump.rdb -o report.html  load and memory, with charts
       hashslot plan shop.log --tag 'user:{*}:*'       as if the keys had these hash tags
       hashslot plan 127.0.0.1:6379 --for 30s          a running server or cluster, which is only read
+      hashslot plan shop.log 127.0.0.1:7000 --for 0   the slots that should move in that cluster
 
     A SOURCE is a MONITOR log, a list of keys, a table with a header, an RDB file, an AOF, saved slot statistics, or
     [HOST:]PORT. Files may be compressed, and - is standard input. An error has the exit status 2.
@@ -113,6 +116,7 @@ def plan(
                 hide_keys=hide_keys,
                 accept=accept,
                 target=target,
+                max_bytes=max_bytes,
             )
         click.echo(report.json() if as_json else format_text(report, lambda text: click.style(text, bold=True)))
         if page is not None:

@@ -11,12 +11,12 @@ from msgspec import Struct
 from hashslot.formats.command_table import get_command_table
 from hashslot.node.persistence.records import FunctionRecord
 from hashslot.node.protocol.registry import Command
+from hashslot.placement.slot_loads import SlotLoads
 from hashslot.plan.records import (
     SCRIPT_CLIENT,
     KeyCount,
     LoggedRequest,
     PlanError,
-    SlotStatistics,
     SourceRecord,
     StoredKey,
 )
@@ -81,7 +81,7 @@ def find_command(args: list[bytes]) -> Command | None:
 
 def group_operations(
     records: Iterable[SourceRecord],
-) -> Iterator[LoggedOperation | KeyCount | StoredKey | SlotStatistics | FunctionRecord]:
+) -> Iterator[LoggedOperation | KeyCount | StoredKey | SlotLoads | FunctionRecord]:
     """Group the logged requests in `records` into operations: single commands, whole transactions and script calls.
 
     The operations are yielded in the order in which they ran. Other records are yielded unchanged.

@@ -4,6 +4,7 @@ from msgspec import Struct
 
 from hashslot.node.persistence.records import FunctionRecord
 from hashslot.node.text import terminal
+from hashslot.placement.slot_loads import SlotLoads
 from hashslot.plan.options import PlanError as PlanError
 
 SCRIPT_CLIENT = b"lua"
@@ -55,17 +56,8 @@ class StoredKey(Struct, gc=False):
     ttl_ms: int | None = None
 
 
-class SlotStatistics(Struct):
-    """Totals per slot, of keys whose names are unknown.
-
-    `costs` has a value per slot for each metric of CLUSTER SLOT-STATS. `slots` are those of each primary, if known.
-    """
-
-    slots: dict[str, list[int]]
-    costs: dict[str, list[int]]
-
-
-SourceRecord = LoggedRequest | KeyCount | StoredKey | SlotStatistics | FunctionRecord
+SourceRecord = LoggedRequest | KeyCount | StoredKey | SlotLoads | FunctionRecord
+"""`SlotLoads` are the totals of keys whose names are unknown, with any slot owners, period and blind spots of the source."""
 
 
 def format_key(key: bytes, max_bytes: int = _MAX_SHOWN_BYTES) -> str:

@@ -190,7 +190,7 @@ _COLUMN_HEADINGS = {
     "write_p50_ms": "write p50, ms",
     "write_p99_ms": "write p99, ms",
 }
-_SUFFIXES = {"ms": "ms", "s": "s", "kb": "kB", "percent": "%"}
+_SUFFIXES = {"ms": "ms", "s": "s", "kb": "kB", "mb": "MB", "percent": "%"}
 
 
 def format_label(name: str) -> str:

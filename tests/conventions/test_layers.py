@@ -110,7 +110,13 @@ def test_gossip_and_cluster_do_no_io(name: str) -> None:
 
 
 def test_health_and_plans_do_no_io_and_import_no_tool() -> None:
-    pure = ("hashslot.health", "hashslot.placement.", "hashslot.formats.host_port", "hashslot.formats.quantities")
+    pure = (
+        "hashslot.health",
+        "hashslot.placement.",
+        "hashslot.formats.host_port",
+        "hashslot.formats.quantities",
+        "hashslot.formats.tables",
+    )
     pure += ("hashslot.node.text.terminal", "hashslot.node.settings.durability")
     package = [source for source in sources() if source.name.startswith(pure)]
     allowed = (*pure, "hashslot.placement", "hashslot.client.replies", "hashslot.cluster", "hashslot.gossip")

@@ -14,7 +14,7 @@ SUPERVISOR = "hashslot/local/supervisor.py"
 PACED_LOOPS = {
     "hashslot/admin/backup/server_copy.py:run": "between attempts of a whole copy",
     "hashslot/admin/backup/server_copy.py:_follow": "paces the rounds of copying",
-    "hashslot/admin/balancing/rebalance_by_load.py:_sample_load": "the length of a sample",
+    "hashslot/admin/balancing/load_sampler.py:sample_load": "the length of a sample",
     "hashslot/admin/moves/key_mover.py:_move_database": "only after a round that has moved no key",
     "hashslot/changes/restart.py:_restart_nodes": "lets clients follow a redirect",
     "hashslot/cli/console/bulk.py:scan_keys": "the option -i",

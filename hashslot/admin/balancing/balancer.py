@@ -11,8 +11,9 @@ from contextlib import suppress
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hashslot.admin.balancing.hot_slots import METRIC_NOUNS, explain_hot_slot
-from hashslot.admin.balancing.load_sampler import RATE_COUNTERS, LoadSampler
+from hashslot.admin.balancing.hot_slots import explain_hot_slot
+from hashslot.admin.balancing.load_sampler import LoadSampler, require_complete_costs
+from hashslot.admin.balancing.stored_data import count_keys, measure_stored_data
 from hashslot.admin.interrupt import Interrupted, InterruptHandler
 from hashslot.admin.moves.resharding import check_moves
 from hashslot.admin.moves.slot_mover import MoveOptions, SlotMover
@@ -30,6 +31,7 @@ from hashslot.health.checks import format_slots
 from hashslot.node.text.terminal import format_command
 from hashslot.placement.load_plan import LoadPlan
 from hashslot.placement.moves import MoveError
+from hashslot.placement.slot_loads import COUNTERS, KEYS, MEMORY, METRIC_NOUNS, SlotLoads
 from hashslot.placement.watch_policy import WatchDecision, WatchPolicy, WatchSettings, WatchState, find_failing_node
 
 _MEMORY_DUTY_CYCLE = 0.1
@@ -131,7 +133,7 @@ class Balancer:
         Raises: AdminError if the cluster cannot be sampled at the start, or MoveError if a weight is 0.
         """
         with RemoteCluster(self._seed, self._connect_options) as cluster, suppress(Interrupted):
-            sampler = LoadSampler(cluster, self._by)
+            sampler = LoadSampler(cluster)
             has_sampled = False
             while not self.interrupt.stop_requested:
                 wait_s = self._settings.interval_s
@@ -140,21 +142,38 @@ class Balancer:
                         self._pause(reason, sampler)
                     else:
                         began_s = time.monotonic()
-                        costs = sampler.take_sample()
+                        loads = self._measure(cluster, sampler)
                         has_sampled = True
-                        if self._by == "memory":
+                        if self._by == MEMORY:
                             wait_s = max(wait_s, (time.monotonic() - began_s) / _MEMORY_DUTY_CYCLE)
-                        if not self._state or (self._state.startswith("Paused") and costs is not None):
+                        if not self._state or (self._state.startswith("Paused") and loads is not None):
                             self._report(BalanceEvent("sampling", f"Sampling the {METRIC_NOUNS[self._by]} of each slot."))
-                        if costs is not None and not self.interrupt.stop_requested:
-                            decision = self._policy.on_sample(cluster.observed.slots, costs, time.monotonic())
-                            self._act(cluster, sampler, decision)
+                        if loads is not None and not self.interrupt.stop_requested:
+                            self._act(cluster, sampler, self._decide(cluster, loads))
                 except AdminError as error:
                     if not has_sampled and not isinstance(error, NodeUnreachable):
                         raise
                     self._policy.on_failure(time.monotonic())
                     self._pause(str(error), sampler)
                 wait_until(lambda: self.interrupt.stop_requested, wait_s)
+
+    def _measure(self, cluster: RemoteCluster, sampler: LoadSampler) -> SlotLoads | None:
+        """Return each slot's keys or memory, or its load since the last call. None means that there is no sample yet.
+
+        Raises: AdminError if a node does not answer, or does not measure the metric.
+        """
+        if self._by in COUNTERS:
+            loads = sampler.take_sample()
+        else:
+            loads = count_keys(cluster) if self._by == KEYS else measure_stored_data(cluster).loads
+        if loads is not None:
+            require_complete_costs(loads, self._by)
+        return loads
+
+    def _decide(self, cluster: RemoteCluster, loads: SlotLoads) -> WatchDecision:
+        """Give the policy the `loads` that were just measured, with counters as rates, and return its decision."""
+        costs = [cost / (loads.period_s or 1) for cost in loads.costs[self._by]]
+        return self._policy.on_sample(cluster.observed.slots, costs, time.monotonic(), loads.costs[KEYS])
 
     def _check_health(self, cluster: RemoteCluster) -> str:
         """Query all nodes, and return why balancing must pause, or "".
@@ -207,7 +226,7 @@ class Balancer:
         if decision.hot_slots or decision.state is WatchState.MOVING:
             # Migration and HOTKEYS cause load of their own, which must not be in the next sample.
             sampler.reset()
-            if self._by in RATE_COUNTERS:
+            if self._by in COUNTERS:
                 sampler.take_sample()
 
     def _move(self, cluster: RemoteCluster, plan: LoadPlan) -> None:

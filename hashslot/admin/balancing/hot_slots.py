@@ -6,7 +6,6 @@ from itertools import chain
 
 from msgspec import Struct
 
-from hashslot.admin.balancing.load_sampler import RATE_COUNTERS
 from hashslot.admin.remote.connection import AdminError
 from hashslot.admin.remote.databases import list_used_databases
 from hashslot.admin.remote.memory_usage import measure_keys
@@ -14,8 +13,8 @@ from hashslot.admin.remote.remote_cluster import RemoteCluster
 from hashslot.cluster.slots import hash_tag
 from hashslot.gossip.ids import NodeId
 from hashslot.node.text.terminal import format_key
+from hashslot.placement.slot_loads import COUNTERS, METRIC_NOUNS
 
-METRIC_NOUNS = {"cpu": "CPU time", "requests": "requests", "memory": "memory", "keys": "keys"}
 _MAX_KEYS = 1000
 _MAX_KEYS_SHOWN = 5
 _MAX_KEY_LENGTH = 80
@@ -57,7 +56,7 @@ def explain_hot_slot(cluster: RemoteCluster, slot: int, share: float, by: str) -
         f"Slot {slot} on {cluster.observed.display_name(owner)} has {share:.0%} of the {METRIC_NOUNS[by]}, "
         "more than a node's share, so no move can even that out."
     )
-    advice = list(_READ_CURES if by in RATE_COUNTERS else ())
+    advice = list(_READ_CURES if by in COUNTERS else ())
     if key is not None:
         text += f" The cause is the key {_format_key(key)}."
         advice = advice or ["Split the key into several keys without a common hash tag, or trim it."]
@@ -86,7 +85,7 @@ def _find_dominant_key(
         for database, names in keys_by_database.items():
             for name, size in zip(names, measure_keys(cluster.connection_to(owner), names, database), strict=True):
                 loads[name] = loads.get(name, 0) + size
-    elif by in RATE_COUNTERS:
+    elif by in COUNTERS:
         with suppress(AdminError):  # Valkey has no HOTKEYS.
             loads = _track_keys(cluster, owner, slot, by)
     if not loads:

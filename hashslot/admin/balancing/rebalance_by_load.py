@@ -7,22 +7,25 @@ from functools import partial
 from msgspec.structs import replace
 
 from hashslot.admin.balancing.balancer import BalanceEvent, Balancer
-from hashslot.admin.balancing.hot_slots import METRIC_NOUNS, explain_hot_slot
-from hashslot.admin.balancing.load_sampler import RATE_COUNTERS, LoadSampler
+from hashslot.admin.balancing.hot_slots import explain_hot_slot
+from hashslot.admin.balancing.load_sampler import TOO_LITTLE_LOAD, require_complete_costs, sample_load
+from hashslot.admin.balancing.stored_data import measure_stored_data
 from hashslot.admin.moves import resharding
 from hashslot.admin.moves.resharding import MoveResult
 from hashslot.admin.moves.slot_mover import MoveOptions
-from hashslot.admin.remote.connection import AdminError
 from hashslot.admin.remote.remote_cluster import RemoteCluster
 from hashslot.admin.reporter import Reporter
 from hashslot.client.options import ConnectOptions
 from hashslot.formats.host_port import HostPort
-from hashslot.placement.load_history import MIN_RATE, LoadHistory
-from hashslot.placement.load_plan import plan_by_load, select_participants
+from hashslot.formats.sentences import end_sentence
+from hashslot.gossip.ids import NodeId
+from hashslot.placement.load_history import LoadHistory
+from hashslot.placement.load_plan import LoadPlan, select_participants
+from hashslot.placement.move_list import format_busiest_slots, format_commands, list_moved_slots
+from hashslot.placement.moves import Move
+from hashslot.placement.slot_loads import COUNTERS, MEMORY, METRIC_NOUNS, SlotLoads
 from hashslot.placement.watch_policy import WatchSettings
 
-_INTERVALS = 5
-"""The sampling time is divided into this many samples, whose differences show the noise."""
 _STANDARD_ERRORS = 2.0
 
 
@@ -37,20 +40,22 @@ def run_rebalance_by_load(
     named_weights: Sequence[tuple[str, float]],
     sample_s: float,
     watch: bool,
+    max_bytes: int | None = None,
 ) -> MoveResult | None:
     """Balance the cluster at `seed` by the metric `by`: once, from a sample of `sample_s` seconds, or until Ctrl-C.
 
     `named_weights` are the values of --weight. With `watch`, `reporter` is not asked to confirm, and
-    receives each move as it happens. The result is then None.
+    receives each move as it happens. The result is then None. Otherwise no node is left with more than `max_bytes` of data.
 
-    Raises: AdminError if the cluster is unhealthy, does not report the metric or a move fails; MoveError for a weight of 0.
+    Raises: AdminError if the cluster is unhealthy, does not report the metric or a move fails; MoveError for a weight of 0,
+        or if the data does not fit.
     """
     with RemoteCluster(seed, connect_options) as cluster:
         weights = {resharding.find_primary(cluster.observed, name).id: weight for name, weight in named_weights}
         select_participants(cluster.observed.slots, weights, settings.use_empty)
         settings = replace(settings, weights=weights)
         if not watch:
-            return _balance_once(cluster, by, settings, move_options, sample_s, reporter)
+            return _balance_once(cluster, by, settings, move_options, sample_s, max_bytes, reporter)
     balancer = Balancer(
         seed, connect_options, partial(_report_event, reporter), by, settings, move_options, reporter.dry_run
     )
@@ -68,55 +73,81 @@ def _report_event(reporter: Reporter, event: BalanceEvent) -> None:
 
 
 def _balance_once(
-    cluster: RemoteCluster, by: str, settings: WatchSettings, move_options: MoveOptions, sample_s: float, reporter: Reporter
+    cluster: RemoteCluster,
+    by: str,
+    settings: WatchSettings,
+    move_options: MoveOptions,
+    sample_s: float,
+    max_bytes: int | None,
+    reporter: Reporter,
 ) -> MoveResult:
-    """Sample the load, report it with the plan, and move the slots if `reporter` confirms."""
+    """Measure the load, report it with the plan, and move the slots if `reporter` confirms."""
     resharding.require_healthy(cluster)
-    history, total = _sample_load(cluster, by, sample_s, reporter)
-    if total < (MIN_RATE if by in RATE_COUNTERS else 1):
-        reporter.report("There is too little load to balance." if by in RATE_COUNTERS else "The cluster has no keys.")
+    counters, history = _sample_counters(cluster, by, sample_s, reporter)
+    if TOO_LITTLE_LOAD in counters.list_blind_spots(by):
+        reporter.report("There is too little load to balance.")
         return MoveResult()
-    costs = history.estimate_costs()
-    plan = plan_by_load(
-        cluster.observed.slots, costs, settings.weights, threshold=settings.threshold, use_empty=settings.use_empty
+    loads = measure_stored_data(cluster).loads.with_counters(counters)
+    costs = require_complete_costs(loads, by)
+    if not any(costs):
+        reporter.report("The cluster has no keys.")
+        return MoveResult()
+    slots = cluster.observed.slots
+    plan = loads.plan_moves(
+        slots, by, max_bytes, weights=settings.weights, threshold=settings.threshold, use_empty=settings.use_empty
     )
-    excess = plan.compute_excess(plan.before)
-    is_noise = plan.moves and plan.compute_excess(history.discount_noise(plan.before, _STANDARD_ERRORS)) == 0
+    is_too_full = max_bytes is not None and any(loads.sum_slots(MEMORY, owned) > max_bytes for owned in slots.values())
+    is_noise = bool(plan.moves) and not is_too_full and history is not None and _is_within_noise(plan, history)
     if is_noise:
         plan = replace(plan, moves=(), after=plan.before)
-    reporter.report_loads(cluster.observed, plan, by, total)
-    outcome = f", and {plan.compute_excess(plan.after):.1f}% afterwards" if plan.moves else ""
-    reporter.report(f"By {METRIC_NOUNS[by]}, the busiest node is {excess:.1f}% above the best possible placement{outcome}.")
-    for slot in plan.hot_slots:
-        report = explain_hot_slot(cluster, slot, costs[slot], by)
-        reporter.report("\n  - ".join([report.text, *report.advice]))
+    _report_plan(cluster, loads, plan, by, reporter)
     if is_noise:
         reporter.report("That is within the noise of the sample, so no slots are moved. Try a longer --sample.")
     elif not plan.moves:
         reporter.report("No slots need to move.")
-    elif result := resharding.confirm_and_move(cluster, plan.moves, move_options, reporter):
+    elif result := resharding.confirm_and_move(cluster, plan.moves, move_options, reporter, loads=loads):
         reporter.report("Done: all nodes agree.")
         return result
     return MoveResult()
 
 
-def _sample_load(cluster: RemoteCluster, by: str, sample_s: float, reporter: Reporter) -> tuple[LoadHistory, float]:
-    """Return the samples of the metric `by` and the cluster's total load. A rate is sampled for `sample_s` seconds.
+def _sample_counters(
+    cluster: RemoteCluster, by: str, sample_s: float, reporter: Reporter
+) -> tuple[SlotLoads, LoadHistory | None]:
+    """Return the counters in `sample_s` seconds and the samples of the metric `by`, or neither if that is no counter.
 
-    Raises: AdminError if a node does not report the metric, or the cluster changes meanwhile.
+    Raises: AdminError if the cluster changes meanwhile.
     """
-    sampler, history, slots = LoadSampler(cluster, by), LoadHistory(_INTERVALS), cluster.observed.slots
-    if (amounts := sampler.take_sample()) is not None:
-        history.add(slots, amounts)
-        return history, sum(amounts)
-    reporter.report(f"Sampling the {METRIC_NOUNS[by]} of each slot for {sample_s:g} s ...")
-    total = 0.0
-    for _ in range(_INTERVALS):
-        time.sleep(sample_s / _INTERVALS)
-        cluster.refresh()
-        if (rates := sampler.take_sample()) is None:
-            raise AdminError("slots changed owners, or statistics were reset, during the sample: run the command again")
-        history.add(slots, rates)
-        total += sum(rates) / _INTERVALS
+    if by not in COUNTERS:
+        return SlotLoads(), None
+    announce = partial(reporter.report, f"Sampling the {METRIC_NOUNS[by]} of each slot for {sample_s:g} s ...")
+    counters, histories = sample_load(cluster, sample_s, announce)
     resharding.require_healthy(cluster)
-    return history, total
+    return counters, histories.get(by)
+
+
+def _is_within_noise(plan: LoadPlan, history: LoadHistory) -> bool:
+    """Return whether the variation between the samples in `history` explains the imbalance before `plan`."""
+    total = sum(plan.before.values())
+    shares = history.discount_noise({node: load / total for node, load in plan.before.items()}, _STANDARD_ERRORS)
+    return plan.compute_excess({node: share * total for node, share in shares.items()}) == 0
+
+
+def _report_plan(cluster: RemoteCluster, loads: SlotLoads, plan: LoadPlan, by: str, reporter: Reporter) -> None:
+    """Report each node's `loads` before and after `plan`, the slots that are too hot, and those that move."""
+    reporter.report_loads(cluster.observed, loads, plan, by)
+    reporter.report(*(f"Note: {end_sentence(text)}" for text in loads.list_blind_spots(by, MEMORY)))
+    excess = plan.compute_excess(plan.before)
+    outcome = f", and {plan.compute_excess(plan.after):.1f}% afterwards" if plan.moves else ""
+    reporter.report(f"By {METRIC_NOUNS[by]}, the busiest node is {excess:.1f}% above the best possible placement{outcome}.")
+    total = sum(plan.before.values())
+    for slot in plan.hot_slots:
+        report = explain_hot_slot(cluster, slot, loads.costs[by][slot] / total, by)
+        reporter.report("\n  - ".join([report.text, *report.advice]))
+    if plan.moves:
+        addresses = {node: NodeId(str(member.host)) for node, member in cluster.observed.members.items()}
+        moves = [Move(addresses[move.source], addresses[move.target], move.slots) for move in plan.moves]
+        moved = list_moved_slots(loads, by, moves, format_commands(moves, loads.slots, list(loads.slots), by_load=True))
+        reporter.report("", *format_busiest_slots(moved, by), "")
+        if reporter.dry_run:
+            reporter.report("To make exactly these moves later, run:", *moved.commands, "")

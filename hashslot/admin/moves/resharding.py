@@ -11,18 +11,21 @@ from hashslot.admin.moves.key_mover import MigrateOptions, OnConflict
 from hashslot.admin.moves.readable_keys import require_readable_keys
 from hashslot.admin.moves.slot_mover import CLASSIC, MoveOptions, SlotMover, choose_protocol
 from hashslot.admin.remote.connection import AdminError
-from hashslot.admin.remote.memory_usage import describe_overflows, predict_overflows, require_room
+from hashslot.admin.remote.memory_usage import describe_overflows, estimate_move_bytes, predict_overflows, require_room
 from hashslot.admin.remote.remote_cluster import RemoteCluster
 from hashslot.admin.remote.results import report_evictions, require_moved
 from hashslot.admin.reporter import Reporter
 from hashslot.client.options import ConnectOptions
 from hashslot.cluster.slots import SlotError, format_range, parse_slot, slots_to_ranges
 from hashslot.formats.host_port import HostPort
+from hashslot.formats.quantities import format_bytes, format_seconds
 from hashslot.formats.sentences import end_sentence
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.health.checks import KeyCounts, find_blocking_problems
 from hashslot.health.observed import ObservedCluster, ObservedNode
+from hashslot.placement.move_list import ATOMIC_SPEED, KEY_BY_KEY_SPEED
 from hashslot.placement.moves import Move, MoveError, plan_rebalance, plan_reshard, plan_reshard_of_slots
+from hashslot.placement.slot_loads import MEMORY, SlotLoads
 
 
 class MoveResult(Struct, frozen=True):
@@ -152,13 +155,21 @@ def find_source_or_target(observed: ObservedCluster, name: str) -> ObservedNode:
 
 
 def confirm_and_move(
-    cluster: RemoteCluster, moves: Sequence[Move], options: MoveOptions, reporter: Reporter, *, is_repeatable: bool = True
+    cluster: RemoteCluster,
+    moves: Sequence[Move],
+    options: MoveOptions,
+    reporter: Reporter,
+    *,
+    is_repeatable: bool = True,
+    loads: SlotLoads | None = None,
 ) -> MoveResult | None:
     """Report the slot `moves` and, if `reporter` confirms them, pass them to `run_moves`. Return None otherwise.
 
+    `loads` has the memory of each slot, if that has been measured already.
+
     Raises: AdminError if `report_moves` refuses the plan, or a move fails; Interrupted on Ctrl-C.
     """
-    keys = report_moves(cluster, moves, options, reporter)
+    keys = report_moves(cluster, moves, options, reporter, loads)
     slot_count, key_count = _count_moved(moves, keys)
     if not reporter.confirm(f"Move {slot_count:,} slots with {key_count:,} keys?"):
         return None
@@ -181,8 +192,10 @@ def check_moves(cluster: RemoteCluster, moves: Sequence[Move], options: MoveOpti
     return protocols
 
 
-def report_moves(cluster: RemoteCluster, moves: Sequence[Move], options: MoveOptions, reporter: Reporter) -> KeyCounts:
-    """Check and report the slot `moves`, and return the number of keys in their slots.
+def report_moves(
+    cluster: RemoteCluster, moves: Sequence[Move], options: MoveOptions, reporter: Reporter, loads: SlotLoads | None = None
+) -> KeyCounts:
+    """Check and report the slot `moves`, and return the number of keys in their slots. `loads` may have their memory.
 
     Raises: AdminError if `check_moves` does or, except in a dry run, if the keys will not fit on a target that may not
         evict others.
@@ -190,11 +203,24 @@ def report_moves(cluster: RemoteCluster, moves: Sequence[Move], options: MoveOpt
     protocols = check_moves(cluster, moves, options)
     keys = cluster.count_keys([slot for move in moves for slot in move.slots])
     reporter.report_moves(cluster.observed, moves, protocols, keys)
+    if reporter.is_previewing and moves:
+        sizes = [loads.sum_slots(MEMORY, move.slots) for move in moves] if loads else estimate_move_bytes(cluster, moves)
+        reporter.report(_describe_effort(moves, protocols, keys, sizes))
     overflows = predict_overflows(cluster, moves)
     reporter.report(*describe_overflows(cluster, overflows))
     if not reporter.dry_run:
         require_room(cluster, overflows, allows_eviction=options.allows_eviction)
     return keys
+
+
+def _describe_effort(moves: Sequence[Move], protocols: Sequence[str], keys: KeyCounts, sizes: Sequence[float]) -> str:
+    """Return a sentence with the total size and the estimated duration of `moves`, from the protocol and size of each."""
+    duration_s = 0.0
+    for move, protocol, size in zip(moves, protocols, sizes, strict=True):
+        speed = KEY_BY_KEY_SPEED if protocol == CLASSIC else ATOMIC_SPEED
+        duration_s += speed.estimate_duration_s(1, *_count_moved([move], keys), size)
+    data = f"about {format_bytes(sum(sizes))}" if any(sizes) else "these slots"
+    return f"Moving {data} takes roughly {format_seconds(duration_s)}, and longer on busy nodes or over a slow network."
 
 
 def run_moves(

@@ -1,7 +1,11 @@
 """Measure the memory of nodes and of slots, and check that planned moves fit. Performs I/O."""
 
+import math
 from collections.abc import Sequence
+from itertools import batched
 from typing import Any
+
+from msgspec import Struct
 
 from hashslot.admin.remote.connection import AdminConnection, AdminError, CommandArg, ErrorReply, raise_first_error
 from hashslot.admin.remote.databases import count_database_keys, count_slot_keys, list_used_databases
@@ -14,6 +18,22 @@ MAKE_ROOM = "Raise its maxmemory, delete keys, or move fewer slots to it"
 SAMPLE_KEYS = 50_000
 """How many keys are measured for one estimate, unless that leaves a slot with fewer than `_MIN_KEYS_PER_SLOT`."""
 _MIN_KEYS_PER_SLOT = 3
+_KEYS_PER_PIPELINE = 5000
+
+
+class SlotSample(Struct, frozen=True):
+    """The `sizes` of some of the `count` keys that a `database` has in a `slot`. It `is_complete` if all were requested."""
+
+    database: int
+    slot: int
+    count: int
+    sizes: dict[bytes, int]
+    is_complete: bool
+
+    @property
+    def estimated_bytes(self) -> float:
+        """The size of all its keys, if the others are like those that were measured."""
+        return self.count * sum(self.sizes.values()) / max(1, len(self.sizes))
 
 
 def _execute_all(connection: AdminConnection, requests: Sequence[Sequence[CommandArg]], database: int) -> list[Any]:
@@ -31,33 +51,30 @@ def measure_keys(connection: AdminConnection, keys: Sequence[bytes], database: i
 
     Raises: AdminError if the node does not answer or refuses the command.
     """
-    return [size or 0 for size in _execute_all(connection, [("MEMORY", "USAGE", key) for key in keys], database)]
+    sizes = []
+    for batch in batched(keys, _KEYS_PER_PIPELINE, strict=False):
+        sizes += _execute_all(connection, [("MEMORY", "USAGE", key) for key in batch], database)
+    return [size or 0 for size in sizes]
 
 
-def choose_keys_per_slot(key_counts: Sequence[int], total: int = SAMPLE_KEYS) -> int:
-    """Return how many keys to sample per slot so that about `total` are sampled. `key_counts` has each slot's count."""
-    per_slot = max(key_counts, default=0)
-    while per_slot > _MIN_KEYS_PER_SLOT and sum(min(count, per_slot) for count in key_counts) > total:
-        per_slot = max(_MIN_KEYS_PER_SLOT, per_slot // 2)
-    return per_slot
-
-
-def estimate_slot_bytes(connection: AdminConnection, key_counts: dict[int, int], per_slot: int) -> dict[int, float]:
-    """Return, for each slot that has keys in `key_counts`, their number times the mean size of `per_slot` of them.
-
-    Each database is sampled separately.
+def sample_slot_keys(connection: AdminConnection, key_counts: dict[int, int], part: float) -> list[SlotSample]:
+    """Measure that `part` of the keys, and at least a few, in each slot of `key_counts` and in each database.
 
     Raises: AdminError if the node does not answer or refuses a command.
     """
     filled = [slot for slot, count in key_counts.items() if count]
-    sizes, databases = dict.fromkeys(filled, 0.0), list_used_databases(connection)
+    samples, databases = [], list_used_databases(connection)
     for database in databases:
-        counts = count_database_keys(connection, filled, database) if databases[1:] else map(key_counts.__getitem__, filled)
-        keys = _execute_all(connection, [("CLUSTER", "GETKEYSINSLOT", slot, per_slot) for slot in filled], database)
-        measured = iter(measure_keys(connection, [key for names in keys for key in names], database))
-        for slot, count, names in zip(filled, counts, keys, strict=True):
-            sizes[slot] += count * sum(next(measured) for _ in names) / max(1, len(names))
-    return sizes
+        counts = (
+            count_database_keys(connection, filled, database) if databases[1:] else [key_counts[each] for each in filled]
+        )
+        wanted = [max(_MIN_KEYS_PER_SLOT, math.ceil(part * count)) for count in counts]
+        requests = [("CLUSTER", "GETKEYSINSLOT", slot, limit) for slot, limit in zip(filled, wanted, strict=True)]
+        keys = _execute_all(connection, requests, database)
+        sizes = iter(measure_keys(connection, [key for names in keys for key in names], database))
+        for slot, count, limit, names in zip(filled, counts, wanted, keys, strict=True):
+            samples.append(SlotSample(database, slot, count, {name: next(sizes) for name in names}, limit >= count))
+    return samples
 
 
 def estimate_total_bytes(connection: AdminConnection, slots: Sequence[int], sample_keys: int) -> float:
@@ -67,8 +84,8 @@ def estimate_total_bytes(connection: AdminConnection, slots: Sequence[int], samp
     """
     try:
         counts = count_slot_keys(connection, slots)
-        per_slot = choose_keys_per_slot(counts, sample_keys)
-        return sum(estimate_slot_bytes(connection, dict(zip(slots, counts, strict=True)), per_slot).values())
+        samples = sample_slot_keys(connection, dict(zip(slots, counts, strict=True)), sample_keys / max(1, sum(counts)))
+        return sum(sample.estimated_bytes for sample in samples)
     except ErrorReply:
         return 0.0
 
@@ -99,13 +116,16 @@ def predict_overflows(cluster: RemoteCluster, moves: Sequence[Move], margin: flo
         for node in nodes
     ):
         return []
+    return find_overflows(moves, [margin * size for size in estimate_move_bytes(cluster, moves)], memory)
+
+
+def estimate_move_bytes(cluster: RemoteCluster, moves: Sequence[Move]) -> list[float]:
+    """Return the size of the keys in each of `moves`, from a sample. Raises: NodeUnreachable if a source does not answer."""
     slot_count = sum(len(move.slots) for move in moves)
-    sizes = [
-        margin
-        * estimate_total_bytes(cluster.connection_to(move.source), move.slots, SAMPLE_KEYS * len(move.slots) // slot_count)
+    return [
+        estimate_total_bytes(cluster.connection_to(move.source), move.slots, SAMPLE_KEYS * len(move.slots) // slot_count)
         for move in moves
     ]
-    return find_overflows(moves, sizes, memory)
 
 
 def describe_overflows(cluster: RemoteCluster, overflows: Sequence[Overflow]) -> tuple[str, ...]:

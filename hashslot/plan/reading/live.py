@@ -10,13 +10,14 @@ from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, closing
 from functools import partial
-from itertools import accumulate, pairwise
 from threading import Event
 from typing import IO
 
-from hashslot.admin.balancing.load_sampler import KEY_COUNT, MEMORY_BYTES
+from msgspec.structs import replace
+
+from hashslot.admin.balancing.stored_data import measure_stored_data
 from hashslot.admin.remote.connection import AdminConnection, AdminError, ErrorReply, open_connection, resolve_address
-from hashslot.admin.remote.databases import count_database_keys, parse_keyspace
+from hashslot.admin.remote.databases import parse_keyspace
 from hashslot.admin.remote.memory_usage import measure_keys
 from hashslot.admin.remote.remote_cluster import RemoteCluster
 from hashslot.client.options import ConnectOptions
@@ -25,13 +26,15 @@ from hashslot.cluster.slots import key_slot
 from hashslot.formats.host_port import HostPort
 from hashslot.formats.input_file import BLOCK_BYTES
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.placement.slot_loads import DATA_METRICS, KEYS, MEMORY, BlindSpot, SlotLoads
 from hashslot.plan.reading.files import split_lines
 from hashslot.plan.reading.monitor_log import parse_monitor_log
-from hashslot.plan.records import PlanError, SlotStatistics, SourceRecord, StoredKey
+from hashslot.plan.records import PlanError, SourceRecord, StoredKey
 
 _POLL_S = 0.1
 _SCAN_COUNT = 500
 _MIN_SCAN_S = 2.0
+_SAMPLED_KEYS_PER_S = 25_000
 
 
 def parse_server_address(text: str, options: ConnectOptions) -> tuple[HostPort, ConnectOptions]:
@@ -55,11 +58,11 @@ def is_cluster_node(host: HostPort, options: ConnectOptions) -> bool:
 
 
 def read_server(
-    host: HostPort, options: ConnectOptions, monitor_s: float, notes: list[str], on_progress: Callable[[float | None], None]
+    host: HostPort, options: ConnectOptions, monitor_s: float, on_progress: Callable[[float | None], None]
 ) -> Iterator[SourceRecord]:
     """Yield the requests that the server at `host`, or the primaries of its cluster, serve in `monitor_s`, then the keys.
 
-    Measuring the keys takes at most as long again. `notes` receives what is missing or estimated.
+    The longer `monitor_s` is, the more keys are measured. The last records have the totals of the others.
 
     Raises: PlanError if a server does not answer, or refuses MONITOR.
     """
@@ -75,12 +78,12 @@ def read_server(
             for log in logs.values():
                 log.seek(0)
                 yield from parse_monitor_log(split_lines(iter(partial(log.read, BLOCK_BYTES), b"")), [])
-        for each in hosts:
-            with closing(AdminConnection(each, options)) as connection:
-                try:
-                    yield from _scan_keys(connection, max(monitor_s, _MIN_SCAN_S) / len(hosts), is_cluster, notes)
-                except ErrorReply as error:
-                    notes.append(f"its keys were not measured, because {error}")
+        yield SlotLoads(period_s=monitor_s)
+        measure = _sample_cluster if is_cluster else _scan_keys
+        try:
+            yield from measure(host, options, max(monitor_s, _MIN_SCAN_S))
+        except ErrorReply as error:
+            yield SlotLoads(blind_spots=(BlindSpot(DATA_METRICS, f"the keys were not measured, because {error}", True),))
     except AdminError as error:
         raise PlanError(str(error).removeprefix(f"{host}: ")) from None
 
@@ -125,39 +128,44 @@ def _record(host: HostPort, options: ConnectOptions, log: IO[bytes], stop: Event
         raise AdminError(f"{host}: MONITOR failed: {error}") from None
 
 
-def _scan_keys(
-    connection: AdminConnection, limit_s: float, is_cluster: bool, notes: list[str]
-) -> Iterator[StoredKey | SlotStatistics]:
-    """Yield the keys of one server. After about `limit_s`, yield an estimate of the others from those that were measured."""
-    databases = parse_keyspace(connection.execute("INFO", "keyspace"))
-    for database, total in sorted(databases.items()):
-        deadline_s = time.monotonic() + limit_s / len(databases)
-        counts, sizes, cursor = [0] * SLOT_COUNT, [0] * SLOT_COUNT, b""
-        while cursor != b"0" and (not cursor or time.monotonic() < deadline_s):
-            cursor, keys = connection.execute("SCAN", cursor or 0, "COUNT", _SCAN_COUNT, database=database)
-            for key, size in zip(keys, measure_keys(connection, keys, database), strict=True):
-                slot = key_slot(key)
-                counts[slot] += 1
-                sizes[slot] += size
-                yield StoredKey(database, key, size)
-        if cursor != b"0" and 0 < (measured := sum(counts)) < total:
-            notes.append(f"{measured:,} of {total:,} keys on {connection.host} were measured. A longer --for measures more")
-            yield _estimate_unmeasured(connection, database, counts, sizes, total, is_cluster)
+def _sample_cluster(host: HostPort, options: ConnectOptions, limit_s: float) -> Iterator[StoredKey | SlotLoads]:
+    """Yield as many keys of each slot as can be measured in about `limit_s`, and then the totals of the others."""
+    with RemoteCluster(host, options) as cluster:
+        data = measure_stored_data(cluster, round(_SAMPLED_KEYS_PER_S * limit_s), needs_names=True)
+    unnamed = {metric: list(row) for metric, row in data.loads.costs.items()}
+    for sample in data.samples:
+        unnamed[KEYS][sample.slot] -= len(sample.sizes)
+        unnamed[MEMORY][sample.slot] -= sum(sample.sizes.values())
+        yield from (StoredKey(sample.database, key, size) for key, size in sample.sizes.items())
+    costs = {metric: [max(0, cost) for cost in row] for metric, row in unnamed.items()}
+    yield replace(data.loads, costs=costs)
 
 
-def _estimate_unmeasured(
-    connection: AdminConnection, database: int, counts: list[int], sizes: list[int], total: int, is_cluster: bool
-) -> SlotStatistics:
-    """Estimate the number and the memory of the keys in each slot that an unfinished scan has not reached.
+def _scan_keys(host: HostPort, options: ConnectOptions, limit_s: float) -> Iterator[StoredKey | SlotLoads]:
+    """Yield the keys of a standalone server. After about `limit_s`, yield an estimate of the others.
 
-    `counts` and `sizes` are the keys and bytes that it has measured in each slot. `total` is the number of all keys.
+    Such a server scans in the order of a hash, so its first keys are a sample of all.
     """
+    with closing(AdminConnection(host, options)) as connection:
+        databases = parse_keyspace(connection.execute("INFO", "keyspace"))
+        for database, total in sorted(databases.items()):
+            deadline_s = time.monotonic() + limit_s / len(databases)
+            counts, sizes, cursor = [0] * SLOT_COUNT, [0] * SLOT_COUNT, b""
+            while cursor != b"0" and (not cursor or time.monotonic() < deadline_s):
+                cursor, keys = connection.execute("SCAN", cursor or 0, "COUNT", _SCAN_COUNT, database=database)
+                for key, size in zip(keys, measure_keys(connection, keys, database), strict=True):
+                    slot = key_slot(key)
+                    counts[slot] += 1
+                    sizes[slot] += size
+                    yield StoredKey(database, key, size)
+            if cursor != b"0" and 0 < sum(counts) < total:
+                yield _estimate_unmeasured(counts, sizes, total)
+
+
+def _estimate_unmeasured(counts: list[int], sizes: list[int], total: int) -> SlotLoads:
+    """Return the keys and memory of the rest of `total` keys, from the `counts` and `sizes` of a sample in each slot."""
     measured = sum(counts)
-    if is_cluster:  # A cluster node scans slot by slot, so its first keys say nothing about the slots of the others.
-        all_counts = count_database_keys(connection, range(SLOT_COUNT), database)
-        missing = [max(0, count - seen) for count, seen in zip(all_counts, counts, strict=True)]
-    else:  # Rounding the running sum keeps the total.
-        running = [round(count * (total / measured - 1)) for count in accumulate(counts, initial=0)]
-        missing = [after - before for before, after in pairwise(running)]
-    mean_size = sum(sizes) / measured
-    return SlotStatistics({}, {KEY_COUNT: missing, MEMORY_BYTES: [round(count * mean_size) for count in missing]})
+    factor = total / measured - 1
+    costs = {KEYS: [count * factor for count in counts], MEMORY: [size * factor for size in sizes]}
+    text = f"memory is estimated from {measured:,} of {total:,} keys. A longer --for measures more"
+    return SlotLoads(costs, blind_spots=(BlindSpot(DATA_METRICS, text),))

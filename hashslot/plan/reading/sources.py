@@ -1,7 +1,7 @@
 """The one reader of workloads, for `hashslot plan`, the lab and the simulator. Performs I/O: files and sockets.
 
     source = WorkloadSource("shop.log.gz")
-    for record in source.read():  # LoggedRequest, KeyCount, StoredKey, SlotStatistics or FunctionRecord
+    for record in source.read():  # LoggedRequest, KeyCount, StoredKey, SlotLoads or FunctionRecord
         ...
 
 A source is a MONITOR log, a key list, a request trace, an RDB file, a backup, an AOF (a file, its manifest or its
@@ -19,11 +19,14 @@ from pathlib import Path
 from hashslot.admin.backup.manifest import MANIFEST_NAME
 from hashslot.client.defaults import AUTH_VARIABLES
 from hashslot.client.options import ConnectOptions
+from hashslot.cluster.slots import expand_ranges
 from hashslot.formats.addresses import is_server_address
 from hashslot.formats.aof_files import has_checksums, list_aof_files
 from hashslot.formats.input_file import STANDARD_INPUT
+from hashslot.gossip.ids import NodeId
 from hashslot.node.aof.file_format import CorruptAofError
 from hashslot.node.text.encodings import refuse_wide_text
+from hashslot.placement.slot_loads import SlotLoads
 from hashslot.plan.options import DEFAULT_MONITOR_S
 from hashslot.plan.reading.data_files import convert_to_stored_keys, parse_aof, parse_rdb_and_aof
 from hashslot.plan.reading.files import read_blocks, read_verified_blocks, split_lines
@@ -34,7 +37,7 @@ from hashslot.plan.reading.other_tools import refuse_other_output
 from hashslot.plan.reading.slot_statistics import parse_slot_statistics
 from hashslot.plan.records import PlanError, SourceRecord
 
-AOF = "AOF"
+AOF, BACKUP, RDB_FILE = "AOF", "backup", "RDB file"
 _SAMPLE_LINES = 200
 _MAX_STATISTICS_BYTES = 1 << 24
 _RDB_START = re.compile(rb"REDIS\d{4}[^\w:\r\n]|VALKEY\d{3}[^\w:\r\n]")
@@ -102,7 +105,7 @@ class WorkloadSource:
         try:
             if self._server is not None:
                 self.format = "running server"
-                yield from read_server(*self._server, self._monitor_s, self.notes, self._report_progress)
+                yield from read_server(*self._server, self._monitor_s, self._report_progress)
             elif Path(self.name, MANIFEST_NAME).exists():
                 yield from self._read_backup()
             elif Path(self.name).is_dir() or self.name.endswith(".manifest"):
@@ -122,17 +125,19 @@ class WorkloadSource:
             self._on_progress(self.name, fraction)
 
     def _read_backup(self) -> Iterator[SourceRecord]:
-        """Yield the records of the files in a backup's directory."""
+        """Yield the records of the files in a backup's directory, and then the slots of its primaries."""
         from hashslot.admin.backup.source import open_rdb_files
         from hashslot.admin.remote.connection import AdminError
 
         try:
-            files = open_rdb_files([Path(self.name)]).files
+            backup = open_rdb_files([Path(self.name)])
         except (AdminError, OSError) as error:
             raise PlanError(f"{error}.") from None
-        self.format = "backup"
-        for file in files:
+        self.format = BACKUP
+        for file in backup.files:
             yield from parse_rdb_and_aof(read_blocks(str(file.path), self._report_progress), self.notes)
+        if backup.manifest is not None and backup.manifest.cluster:
+            yield SlotLoads(slots={NodeId(shard.address): expand_ranges(shard.slots) for shard in backup.manifest.shards})
 
     def _read_aof_files(self) -> Iterator[SourceRecord]:
         """Yield the records of the files that an AOF's manifest lists."""
@@ -164,7 +169,7 @@ class WorkloadSource:
         first = next(blocks, b"")
         blocks = chain([first], blocks)
         if _RDB_START.match(first):
-            self.format = AOF if ".aof" in Path(name).suffixes[-2:] and ".base." not in name else "RDB file"
+            self.format = AOF if ".aof" in Path(name).suffixes[-2:] and ".base." not in name else RDB_FILE
             return parse_rdb_and_aof(blocks, self.notes)
         if _AOF_START.match(first):
             self.format = AOF

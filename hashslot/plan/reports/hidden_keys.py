@@ -33,8 +33,8 @@ def hide_key_names(report: PlanReport) -> None:
         """Replace each segment of the key `name` with a placeholder such as `k1`, always the same for equal segments."""
         return _SEGMENT.sub(lambda match: placeholders.setdefault(match[0], f"k{len(placeholders) + 1}"), name)
 
-    for source in report.sources:
-        source.notes = [note.partition(", because ")[0] for note in source.notes]  # A server's error may name a key.
+    # A server's error may name a key.
+    report.blind_spots = [text.partition(", because ")[0] for text in report.blind_spots]
     for problem in (*report.problems, *report.warnings):
         problem.patterns, problem.example = list(map(hide, problem.patterns)), problem.command
     for accepted in report.accepted:
@@ -48,7 +48,7 @@ def hide_key_names(report: PlanReport) -> None:
             group.separate = list(map(hide, group.separate))
     for matches in (*report.tag_matches, *(each for proposal in report.proposals for each in proposal.matches)):
         matches.tag, matches.before, matches.after = map(hide, (matches.tag, matches.before, matches.after))
-    for spot in (*report.hot_keys, *report.hot_tags, *report.large_keys):
+    for spot in (*report.hot_keys, *report.hot_tags, *report.large_keys, *report.large_tags):
         spot.name = hide(spot.name)
     for limit in report.limits:
         limit.cause = cause[1] + hide(cause[2]) if (cause := _CAUSE.fullmatch(limit.cause)) else ""

@@ -6,12 +6,13 @@ from html import escape
 from hashslot.formats.charts import draw_bar_chart
 from hashslot.formats.quantities import format_bytes, format_count
 from hashslot.plan.problems import KINDS
-from hashslot.plan.reports import wording
+from hashslot.plan.reports import layout_tables, wording
 from hashslot.plan.reports.report import ClusterProblem, HotSpot, PlanReport, ShardLayout, ShardLoad, TagMatches, TagProposal
 
 _MAX_PROBLEMS = 100
 _OPEN_PROBLEMS = 8
 _MAX_CHARTED_SHARDS = 32
+_UNBALANCED = "before balancing"
 _HEAD = """<!doctype html>
 <html lang="en"><head><meta charset="utf-8"><meta name="viewport" content="width=device-width,initial-scale=1">
 <meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'">
@@ -29,7 +30,7 @@ td code{display:inline-block;margin-right:.6em}.dim,th{color:var(--dim)}
 table{border-collapse:collapse;width:100%;font-size:.9rem;font-variant-numeric:tabular-nums}
 th,td{padding:.35rem .6rem;border-bottom:1px solid var(--line);text-align:right;vertical-align:top;white-space:nowrap}
 th{font-weight:500;white-space:normal;vertical-align:bottom}.text{text-align:left;white-space:normal;width:100%}
-details{margin:.5rem 0}summary{cursor:pointer;padding:.25rem 0}
+pre{margin:0;font:.875em/1.5 ui-monospace,monospace}details{margin:.5rem 0}summary{cursor:pointer;padding:.25rem 0}
 </style></head><body><main>"""
 
 
@@ -45,6 +46,7 @@ def format_html(report: PlanReport) -> str:
         *_format_fixes(report),
         *_format_layouts(report),
         *_format_limits(report),
+        *_format_moves(report),
         "</main></body></html>\n",
     ]
     return "\n".join(parts)
@@ -168,40 +170,37 @@ def _list_shares(shards: Sequence[ShardLoad], metric: str) -> list[float]:
 
 def _format_layouts(report: PlanReport) -> Iterator[str]:
     """Yield the HTML of the section "How many shards?": a chart and a table of all layouts, and the details of each."""
-    layouts, metric = report.layouts, report.metric
+    labelled, metric = layout_tables.label_layouts(report), report.metric
+    layouts = list(labelled.values())
     label = f"% of all {wording.METRIC_NAMES[metric]}"
     yield "<h2>How many shards?</h2>"
     yield from (f"<p>{escape(sentence)}</p>" for sentence in wording.describe_limits(report))
-    yield from (f'<p class="dim">{escape(caveat)}</p>' for caveat in wording.list_layout_caveats(report))
     bars = {
-        "even slot ranges": [max(_list_shares(layout.per_shard, metric)) for layout in layouts],
+        _UNBALANCED: [max(_list_shares(layout.per_shard, metric)) for layout in layouts],
         "balanced": [max(_list_shares(layout.balanced.per_shard, metric)) for layout in layouts],
         "mean": [100 / layout.shards for layout in layouts],
     }
-    yield _make_scrollable(
-        draw_bar_chart("The busiest shard", "shards", label, [str(each.shards) for each in layouts], bars)
-    )
-    headings = ["shards", "busiest / mean, even ranges", "busiest / mean, balanced", "moved to balance", "moved from above"]
-    rows = [
-        [
-            str(layout.shards),
-            f"{layout.busiest_to_mean:.2f}",
-            f"{layout.balanced.busiest_to_mean:.2f}",
-            wording.describe_moved(report, layout.balanced.moved),
-            "" if layout.moved is None else wording.describe_moved(report, layout.moved),
-        ]
-        for layout in layouts
-    ]
-    yield _format_table(headings, rows)
-    for layout in layouts:
-        yield f"<details><summary>Each shard of {layout.shards}</summary>"
+    yield _make_scrollable(draw_bar_chart("The busiest shard", "shards", label, list(labelled), bars))
+    if report.memory and metric != "memory":
+        bars = {
+            _UNBALANCED: [max(_list_shares(layout.per_shard, "memory")) for layout in layouts],
+            f"balanced by {metric}": [max(_list_shares(layout.balanced.per_shard, "memory")) for layout in layouts],
+            "mean": bars["mean"],
+        }
+        yield _make_scrollable(draw_bar_chart("The fullest shard", "shards", "% of all memory", list(labelled), bars))
+    tables = layout_tables.build_tables(report)
+    tables[0]["moved to balance"] = [wording.describe_moved(report, layout.balanced.moved) for layout in layouts]
+    yield from (_format_table(list(columns), zip(*columns.values(), strict=True)) for columns in tables)
+    yield from (f'<p class="dim">{escape(sentence)}</p>' for sentence in layout_tables.explain_tables(report))
+    for name, layout in labelled.items():
+        yield f"<details><summary>Each shard of {name}</summary>"
         yield from _format_layout(report, layout, label)
         yield "</details>"
 
 
 def _format_layout(report: PlanReport, layout: ShardLayout, label: str) -> Iterator[str]:
     """Yield an HTML bar chart and tables of each shard's load in `layout`. `label` is the title of the load axis."""
-    placements = {"even slot ranges": layout.per_shard, "balanced": layout.balanced.per_shard}
+    placements = {_UNBALANCED: layout.per_shard, "balanced": layout.balanced.per_shard}
     if layout.shards <= _MAX_CHARTED_SHARDS:
         bars = {name: _list_shares(shards, report.metric) for name, shards in placements.items()}
         numbers = [str(index + 1) for index in range(layout.shards)]
@@ -209,19 +208,29 @@ def _format_layout(report: PlanReport, layout: ShardLayout, label: str) -> Itera
     metrics = wording.list_known_metrics(report)
     for name, shards in placements.items():
         rows = [
-            [str(number), f"{shard.slots:,}", *(wording.format_metric(each, getattr(shard, each)) for each in metrics)]
-            for number, shard in enumerate(shards, 1)
+            [escape(node), f"{shard.slots:,}", *(wording.format_metric(each, getattr(shard, each)) for each in metrics)]
+            for node, shard in zip(layout.nodes, shards, strict=True)
         ]
         yield f"<h3>{name.capitalize()}</h3>"
         yield _format_table(["shard", "slots", *(wording.METRIC_NAMES[each] for each in metrics)], rows)
 
 
 def _format_limits(report: PlanReport) -> Iterator[str]:
-    """Yield the HTML tables of the hottest keys, the busiest hash tags and the largest keys."""
+    """Yield the HTML tables of the hottest and the largest keys and hash tags."""
     about = " (estimated)" if "hot_keys" in report.estimated else ""
     yield from _format_spots(report, f"Hottest keys{about}", "key", report.hot_keys)
-    yield from _format_spots(report, f"Busiest hash tags{about}", "hash tag", report.hot_tags)
+    if report.metric == "requests":
+        yield from _format_spots(report, f"Busiest hash tags{about}", "hash tag", report.hot_tags)
+    about = " (estimated)" if "large_tags" in report.estimated else ""
+    yield from _format_spots(report, f"Largest hash tags{about}", "hash tag", report.large_tags)
     yield from _format_spots(report, "Largest keys", "key", report.large_keys)
+
+
+def _format_moves(report: PlanReport) -> Iterator[str]:
+    """Yield the HTML of the section "What should move?", if the report has one layout to which that applies."""
+    if (layout := layout_tables.choose_layout_to_balance(report)) is not None:
+        text = "\n".join(layout_tables.format_moves(report, layout))
+        yield "<h2>What should move?</h2>" + _make_scrollable(f"<pre>{escape(text)}</pre>")
 
 
 def _format_spots(report: PlanReport, title: str, noun: str, spots: Sequence[HotSpot]) -> Iterator[str]:

@@ -9,6 +9,8 @@ from typing import Literal
 
 from msgspec import Struct, field, to_builtins
 
+from hashslot.placement.move_list import MoveList
+
 Verdict = Literal["yes", "no", "uncertain", "unknown"]
 
 
@@ -102,22 +104,32 @@ class ShardLoad:
 
 @dataclass(slots=True)
 class BalancedLayout:
-    """The balancer's best placement, and what has `moved` to get there from even ranges."""
+    """The placement after balancing, and what has `moved` to get there from the cluster as it is, or from even ranges.
+
+    `moves` lists those slots. It is None if there is a `problem`, such as a limit on memory that cannot be met.
+    """
 
     busiest_to_mean: float
     per_shard: list[ShardLoad]
     moved: ShardLoad
+    moves: MoveList | None
+    problem: str
 
 
 @dataclass(slots=True)
 class ShardLayout:
-    """A number of `shards` with even slot ranges. `moved` is what a rebalance moves to get here from the layout before."""
+    """A number of `shards`, whose names or addresses are `nodes`. `fullest_to_mean` compares their memory.
+
+    `moved` is what a rebalance moves to get here from the cluster as it is or, if that is unknown, from the layout before.
+    """
 
     shards: int
     busiest_to_mean: float
     per_shard: list[ShardLoad]
     moved: ShardLoad | None
     balanced: BalancedLayout
+    nodes: list[str]
+    fullest_to_mean: float
 
 
 @dataclass(slots=True)
@@ -153,8 +165,10 @@ class PlanReport(Struct):
         duration_s: The time that the requests span.
         distinct_keys: The number of different keys. `memory` is their size in bytes.
         problems: The operations that a cluster would refuse or answer differently.
-        layouts: The load of each shard, for each number of shards.
-        hot_keys: The busiest keys. `hot_tags` has the busiest hash tags, and `large_keys` the largest keys.
+        layouts: The load of each shard, for each number of shards with equal numbers of slots.
+        current: The same for the cluster as it is, or None if no source names the slots' owners.
+        blind_spots: What the sources cannot see. `partial` names the metrics of which they miss a large part.
+        hot_keys: The busiest keys. `hot_tags` has the busiest hash tags, and `large_keys` and `large_tags` the largest.
         tag_matches: What each of `tags` has matched.
         hides_keys: Whether placeholders stand for the names of keys.
         requests: The requests that clients sent. MULTI and EXEC count, and the commands that a script runs do not.
@@ -196,6 +210,10 @@ class PlanReport(Struct):
     tag_matches: list[TagMatches]
     hides_keys: bool = False
     accepted: list[AcceptedCount] = field(default_factory=list)
+    current: ShardLayout | None = None
+    large_tags: list[HotSpot] = field(default_factory=list)
+    blind_spots: list[str] = field(default_factory=list)
+    partial: list[str] = field(default_factory=list)
 
     def passes_check(self, *, strict: bool = True) -> bool:
         """Return whether `--check` passes, which needs the verdict "yes". Unless `strict`, only a problem fails it."""

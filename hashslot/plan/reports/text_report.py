@@ -7,7 +7,7 @@ from itertools import accumulate
 from hashslot.formats.quantities import format_bytes, format_count
 from hashslot.formats.tables import format_table
 from hashslot.plan.problems import KINDS
-from hashslot.plan.reports import wording
+from hashslot.plan.reports import layout_tables, wording
 from hashslot.plan.reports.report import ClusterProblem, HotSpot, PlanReport, RemainingGroup, TagMatches, TagProposal
 
 _MAX_PROBLEMS = 6
@@ -28,7 +28,10 @@ def format_text(report: PlanReport, emphasize: Callable[[str], str] = str) -> st
     if report.problems:
         lines += ["", emphasize("What would fix it?"), *format_proposals(report, report.proposals)]
         lines += (f"  {remedy}" for remedy in wording.list_remedies(report))
-    return "\n".join([*lines, "", emphasize("How many shards?"), *_format_layouts(report), "", *format_limits(report)])
+    lines += ["", emphasize("How many shards?"), *_format_layouts(report), "", *format_limits(report)]
+    if (layout := layout_tables.choose_layout_to_balance(report)) is not None:
+        lines += ["", emphasize("What should move?"), *(f"  {line}" for line in layout_tables.format_moves(report, layout))]
+    return "\n".join(lines)
 
 
 def format_sources(report: PlanReport) -> list[str]:
@@ -130,39 +133,33 @@ def _format_remaining(remaining: Sequence[RemainingGroup]) -> Iterator[str]:
 
 
 def _format_layouts(report: PlanReport) -> Iterator[str]:
-    """Yield a table with one row for each number of shards."""
-    metrics = wording.list_known_metrics(report)
-    rows = [["shards", "busiest / mean", "balanced", *metrics, "moved from above"]]
-    for layout in report.layouts:
-        rows.append(
-            [
-                str(layout.shards),
-                f"{layout.busiest_to_mean:.2f}",
-                f"{layout.balanced.busiest_to_mean:.2f}",
-                *(wording.format_metric(each, max(getattr(shard, each) for shard in layout.per_shard)) for each in metrics),
-                "" if layout.moved is None else wording.describe_moved(report, layout.moved),
-            ]
-        )
-    if len(report.layouts) == 1:  # Nothing moves.
-        rows = [row[:-1] for row in rows]
-    headings, *body = rows
-    yield from (f"  {line}" for line in format_table(headings, body, right=headings).splitlines())
-    metric = wording.METRIC_NAMES[report.metric]
-    yield f"  The ratios compare {metric}, with even slot ranges and after balancing. Totals are the most on one shard."
-    yield from (f"  {caveat}" for caveat in wording.list_layout_caveats(report))
+    """Yield the tables with one row for each number of shards, and their explanation."""
+    for index, columns in enumerate(layout_tables.build_tables(report)):
+        if index:
+            yield ""
+        table = format_table(list(columns), zip(*columns.values(), strict=True), right=columns)
+        yield from (f"  {line}" for line in table.splitlines())
+    yield from (f"  {sentence}" for sentence in layout_tables.explain_tables(report))
 
 
 def format_limits(report: PlanReport) -> Iterator[str]:
-    """Yield report lines for the hottest keys and tags, the largest keys, and the most shards that would still help."""
+    """Yield report lines for the hottest and the largest keys and tags, and the most shards that would still help."""
 
     def describe_share(spot: HotSpot) -> str:
-        """Format the share of all requests that go to the key or tag `spot`, or its memory use if it gets no requests."""
-        return wording.format_request_share(report, spot.requests) if spot.requests else format_bytes(spot.memory)
+        """Format the share of all requests that go to the key or tag `spot`."""
+        return wording.format_request_share(report, spot.requests)
+
+    def describe_size(spot: HotSpot) -> str:
+        """Format the memory of the key or tag `spot`."""
+        return format_bytes(spot.memory)
 
     about = " (estimated)" if "hot_keys" in report.estimated else ""
     yield from _format_spots(f"Hottest keys{about}", report.hot_keys, describe_share)
-    yield from _format_spots(f"Busiest tags{about}", report.hot_tags, describe_share)
-    yield from _format_spots("Largest keys", report.large_keys, lambda spot: format_bytes(spot.memory))
+    if report.metric == "requests":
+        yield from _format_spots(f"Busiest tags{about}", report.hot_tags, describe_share)
+    about = " (estimated)" if "large_tags" in report.estimated else ""
+    yield from _format_spots(f"Largest tags{about}", report.large_tags, describe_size)
+    yield from _format_spots("Largest keys", report.large_keys, describe_size)
     yield from (f"  {sentence}" for sentence in wording.describe_limits(report))
 
 

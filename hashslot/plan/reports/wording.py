@@ -5,9 +5,8 @@ import shlex
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from hashslot.formats.quantities import format_bytes, format_count
+from hashslot.formats.quantities import format_bytes, format_count, format_share
 from hashslot.plan.problems import CROSS_SLOT, KINDS, SLOT_KINDS, SPLIT_BY_CLIENTS, TARGET_KINDS, UNAVAILABLE
-from hashslot.plan.reading.sources import AOF
 from hashslot.plan.records import EMPTY_KEY
 from hashslot.plan.reports.report import (
     ClusterProblem,
@@ -30,11 +29,6 @@ _CROWDED_SLOT_SHARE = 0.25
 def format_metric(metric: str, value: int) -> str:
     """Return the `value` of `metric`, with a unit if it is a size."""
     return format_bytes(value) if metric in ("bytes", "memory") else f"{value:,}"
-
-
-def format_share(fraction: float) -> str:
-    """Return `fraction` as a percentage, with decimals only if it is small."""
-    return f"{fraction:.0%}" if fraction >= 0.095 else f"{100 * fraction:.2g}%"
 
 
 def format_request_share(report: PlanReport, requests: int) -> str:
@@ -89,8 +83,7 @@ def summarize_workload(report: PlanReport) -> str:
 def list_notes(report: PlanReport) -> list[str]:
     """Return the report's notes on its input, such as what a source lacks and which numbers are estimates."""
     notes = [f"{source.name}: {note}." for source in report.sources for note in source.notes]
-    if any(source.format == AOF for source in report.sources):
-        notes.append("An AOF has only writes, and shows a script as a transaction. A MONITOR log has all requests.")
+    notes += (f"{text[:1].upper()}{text[1:]}." for text in report.blind_spots)
     if "hot_keys" in report.estimated:
         notes.append("There are too many keys to count each, so key counts, hot keys and hot tags are estimates.")
     if report.hides_keys:
@@ -159,7 +152,7 @@ def list_proposal_caveats(report: PlanReport, proposal: TagProposal) -> list[str
             "Many libraries have a setting for such a prefix. All keys are then on one shard, so more shards do not help."
         ]
     share = proposal.busiest_slot_share
-    if share > _NOTABLE_SLOT_SHARE and share > report.limits[0].share:
+    if share > _NOTABLE_SLOT_SHARE and all(share > limit.share for limit in report.limits[:1]):
         return [f"One slot then has {format_share(share)} of the {METRIC_NAMES[report.metric]}, and cannot be split."]
     return []
 

@@ -1,27 +1,37 @@
 """Add up the records of sources: the load of each key and slot, and the problems. No I/O. Hot: runs once per request."""
 
 import math
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import cached_property, lru_cache
 
-from hashslot.admin.balancing.load_sampler import BYTES_IN, KEY_COUNT, MEMORY_BYTES
 from hashslot.cluster.slots import key_slot
 from hashslot.formats.tag_rules import TagRules
+from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.health.checks import format_slots
 from hashslot.node.settings.target import Target
+from hashslot.placement.moves import SlotsByNode
+from hashslot.placement.slot_loads import BYTES, DATA_METRICS, KEYS, MEMORY, REQUESTS, BlindSpot, SlotLoads
 from hashslot.plan.acceptance import AcceptedProblems
 from hashslot.plan.operations import SCRIPT_COMMANDS, LoggedOperation, group_operations
 from hashslot.plan.problems import CHECKED_WITH_ONE_KEY, DATABASE, SLOT_KINDS, find_database, find_problems
-from hashslot.plan.reading.sources import WorkloadSource
-from hashslot.plan.records import SCRIPT_CLIENT, KeyCount, PlanError, SlotStatistics, SourceRecord, StoredKey, TracedRequest
+from hashslot.plan.reading.sources import AOF, BACKUP, RDB_FILE, WorkloadSource
+from hashslot.plan.records import SCRIPT_CLIENT, KeyCount, PlanError, SourceRecord, StoredKey, TracedRequest
 from hashslot.plan.refusals import find_refusals
 from hashslot.plan.totals.groups import OperationGroups, format_command
 from hashslot.plan.totals.key_table import MAX_KEYS, KeyTable, SeenKeys, SlotTotals, create_slot_totals
+from hashslot.plan.totals.missing_shards import find_missing_slots
 
 WORKING = ""
 """The kind of the groups of operations whose keys share a slot now. New hash tags must not separate those."""
-SLOT_METRICS = {"bytes": BYTES_IN, "keys": KEY_COUNT, "memory": MEMORY_BYTES}
-"""The metrics that CLUSTER SLOT-STATS has too, with their names there."""
+_SIZES_OF_HASHSLOT = BlindSpot((MEMORY,), "the memory of saved keys is what hashslot needs, which differs from Redis's")
+_BLIND_SPOTS_BY_FORMAT = {
+    AOF: BlindSpot(
+        (REQUESTS, BYTES), "an AOF has only writes, and shows a script as a transaction. A MONITOR log has all requests"
+    ),
+    RDB_FILE: _SIZES_OF_HASHSLOT,
+    BACKUP: _SIZES_OF_HASHSLOT,
+}
 _WORKING_SAMPLED_FROM = 2000
 _WORKING_SAMPLE_STEP = 17
 _RECORDS_PER_TRIM = 128
@@ -78,8 +88,13 @@ class WorkloadTotals:
         self.duration_s = 0.0
         self.unnamed = create_slot_totals()
         """The totals of keys whose names are unknown."""
-        self.saved_statistics: SlotStatistics | None = None
-        """The last slot statistics that came with the slots of a cluster's primaries."""
+        self._owners: SlotsByNode = {}
+        self._blind_spots: list[BlindSpot] = []
+        self._stored_keys = [0] * SLOT_COUNT
+        """The named keys of each slot that are known to exist, unlike those of a request."""
+        self._untagged_slots = bytearray(SLOT_COUNT)
+        """1 for each slot that has a stored key under its present name."""
+        self._has_requests_from_file = False
         self._working_count = 0
 
     @property
@@ -102,13 +117,17 @@ class WorkloadTotals:
 
         Raises: PlanError if it cannot be read or understood.
         """
-        checked = self.checked
+        checked, requests = self.checked, self.requests
         try:
             self.add_records(source.read(), source.name)
         except PlanError as error:
             raise source.locate_error(error) from None
         if self.checked > checked:
             self.coverage.formats.add(source.format)
+        if not source.is_server and self.requests > requests:
+            self._has_requests_from_file = True
+        if source.format in _BLIND_SPOTS_BY_FORMAT:
+            self._blind_spots.append(_BLIND_SPOTS_BY_FORMAT[source.format])
 
     def add_records(self, records: Iterable[SourceRecord], source: str, *, ran_on_cluster: bool = False) -> None:
         """Add the requests, keys and statistics in `records`, read from `source`, to the workload's totals.
@@ -134,10 +153,12 @@ class WorkloadTotals:
                     usage.memory += item.size
             elif isinstance(item, StoredKey):
                 self.keys.usage[item.key].memory += item.memory
+                self._stored_keys[self.find_slot(item.key)] += 1
+                self._untagged_slots[key_slot(item.key)] = 1
                 if item.database and not self.accepted.accept(DATABASE, "", [item.key]):
                     self.groups.add(DATABASE, None, [item.key], source, item.database)
-            elif isinstance(item, SlotStatistics):
-                self._add_statistics(item)
+            elif isinstance(item, SlotLoads):
+                self._add_loads(item)
         self.keys.trim()
         if first_s and last_s and math.isfinite(last_s - first_s):
             self.duration_s = max(self.duration_s, last_s - first_s)
@@ -209,17 +230,43 @@ class WorkloadTotals:
             if self._working_count < _WORKING_SAMPLED_FROM or not self._working_count % _WORKING_SAMPLE_STEP:
                 self.groups.add(WORKING, operation, [*keys, *operation.watched], source)
 
-    def _add_statistics(self, statistics: SlotStatistics) -> None:
-        """Add the per-slot load in `statistics` to the workload, as load whose key names are unknown."""
-        if statistics.slots:
-            self.saved_statistics = statistics
-        for metric, name in SLOT_METRICS.items():
-            if name in statistics.costs:
-                self.unnamed[metric] = _add_lists(self.unnamed[metric], statistics.costs[name])
+    def _add_loads(self, loads: SlotLoads) -> None:
+        """Add `loads` as load whose key names are unknown, and take over their owners, period and blind spots."""
+        for metric, costs in loads.costs.items():
+            self.unnamed[metric] = _add_lists(self.unnamed[metric], costs) if metric in self.unnamed else list(costs)
+        if self._owners and loads.slots:
+            text = "several sources describe a cluster. Their keys are added up, and the last one gives the slots' owners"
+            self._blind_spots.append(BlindSpot(DATA_METRICS, text))
+        self._owners = loads.slots or self._owners
+        self._blind_spots += loads.blind_spots
+        self.duration_s = max(self.duration_s, loads.period_s)
 
-    def add_unnamed(self, totals: SlotTotals) -> SlotTotals:
-        """Return the per-slot `totals` plus `unnamed`, the load of the keys whose names are unknown."""
-        return {metric: _add_lists(values, self.unnamed[metric]) for metric, values in totals.items()}
+    def build_loads(self, named: SlotTotals) -> SlotLoads:
+        """Return the load of each slot in all sources. `named` has the totals of the table of keys."""
+        if self._owners:  # All stored keys are known then, and a request may name one that does not exist.
+            named = named | {KEYS: list(map(float, self._stored_keys))}
+        totals = self.unnamed | {metric: _add_lists(costs, self.unnamed[metric]) for metric, costs in named.items()}
+        costs = {metric: costs for metric, costs in totals.items() if any(costs)}
+        return SlotLoads(costs, self._owners, self.duration_s, (*self._blind_spots, *self._list_blind_spots(named)))
+
+    def _list_blind_spots(self, named: SlotTotals) -> Iterator[BlindSpot]:
+        """Yield what the sources miss when they are taken together. `named` has the totals of the table of keys."""
+        if self.tags.rules and any(self.unnamed[KEYS]):
+            yield BlindSpot(DATA_METRICS, "the tags apply only to the keys that were measured. A backup has all keys")
+        requests = self._sum_untagged_requests() if self.tags.rules else named[REQUESTS]
+        if not self._owners and (missing := find_missing_slots(self._untagged_slots, requests)):
+            text = f"no stored key is in {format_slots(missing)}, so the files hold only some shards of a cluster"
+            yield BlindSpot(DATA_METRICS, f"{text}. Save all with `hashslot cluster backup`", is_partial=True)
+        if self._has_requests_from_file and (missing := find_missing_slots(requests, self._untagged_slots)):
+            text = f"no request is for {format_slots(missing)}, so the logs cover only some shards of a cluster"
+            yield BlindSpot((REQUESTS, BYTES), f"{text}. Record all with `hashslot cli monitor`", is_partial=True)
+
+    def _sum_untagged_requests(self) -> list[float]:
+        """Return the requests of the keys in the table, for the slots that they have under their present names."""
+        requests = [0.0] * SLOT_COUNT
+        for key, usage in self.keys.usage.items():
+            requests[key_slot(key)] += usage.requests
+        return requests
 
 
 def _add_lists(first: Iterable[float], second: Iterable[float]) -> list[float]:

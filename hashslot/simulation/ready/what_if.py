@@ -1,23 +1,25 @@
 """What would a rebalance or a new node change in a running cluster?
 
-`of` is the address of any node (HOST:PORT, redis://USER:PASSWORD@HOST:PORT, or rediss:// for TLS), or a file written
-with save=FILE. The cluster is only queried; nothing is moved. `by` is what counts as load: cpu, requests, memory,
-keys or a metric of CLUSTER SLOT-STATS, each as the nodes have counted it so far. It defaults to CPU time if the cluster
-counts that (`cluster-slot-stats-enabled yes`), and otherwise to the number of keys.
+`of` is the address of any node (HOST:PORT, redis://USER:PASSWORD@HOST:PORT, or rediss:// for TLS), a backup, or a file
+written with save=FILE. The cluster is only queried; nothing is moved. `by` is what counts as load: cpu, requests, memory,
+keys or a metric of CLUSTER SLOT-STATS. It defaults to CPU time if the cluster counts that (`cluster-slot-stats-enabled
+yes`), and otherwise to the number of keys. Requests and CPU time are measured for the time in `sample`, or taken from the
+MONITOR log in `log`. With `max-memory`, such as 4GB, evening out the load leaves no node with more data.
 
 The plans are:
 - rebalance: every node gets the same number of slots, as with `hashslot cluster rebalance`.
-- even load: as few slots as possible move to relieve the busiest node, as with `hashslot cluster rebalance --by`.
+- even load: as little as possible moves to relieve the busiest node, as with `hashslot cluster rebalance --by`.
 - new node: one node is added and gets its share of the slots.
 - new node with even load: one node is added and gets its share of the load.
 
 `shards=3,4,5,8` adds or removes nodes to reach each number, with the plans "rebalance" and "even load". `of` may also be any
 source of `hashslot plan`, such as a MONITOR log. Each number of shards is then a new cluster with even slot ranges.
 
-The commands that carry out each plan are printed below the table.
+The busiest slots that each plan moves, and the commands that carry it out, are printed below the table.
 """
 
 from functools import lru_cache
+from itertools import product, starmap
 from typing import Any
 
 from hashslot.simulate import ScenarioError, SlotLayout
@@ -29,7 +31,11 @@ PLANS = ("as it is", "rebalance", "even load", "new node", "new node with even l
 RESIZE_PLANS = ("rebalance", "even load")
 DEFAULT_SHARDS = (3, 5, 8)
 
-_read_layout = lru_cache(maxsize=4)(SlotLayout)
+
+@lru_cache(maxsize=4)
+def _read_layout(of: str, log: str, sample: str) -> SlotLayout:
+    """Return the cluster or file `of`, with the requests in `log` or in a `sample` of that duration."""
+    return SlotLayout(of, log=log, sample=sample)
 
 
 def select_parameters(values: dict[str, list[Any]], given: set[str]) -> None:
@@ -39,9 +45,11 @@ def select_parameters(values: dict[str, list[Any]], given: set[str]) -> None:
     names the slots' owners, `shards` becomes `DEFAULT_SHARDS`. Otherwise `shards` is removed unless the user has set it. If
     there are shard counts, `plan` defaults to `RESIZE_PLANS`.
     """
+    _read_layout.cache_clear()
     if "shards" not in given:
         del values["shards"]
-        if "plan" not in given and not any(_read_layout(of).is_cluster for of in values["of"]):
+        layouts = starmap(_read_layout, product(values["of"], values["log"], values["sample"]))
+        if "plan" not in given and not any(layout.is_cluster for layout in layouts):
             values["shards"] = list(DEFAULT_SHARDS)
     if "shards" in values and "plan" not in given:
         values["plan"] = list(RESIZE_PLANS)
@@ -53,24 +61,41 @@ def scenario(
     plan: str = PLANS,  # type: ignore[assignment]
     save: str = "",
     shards: int = 0,
+    log: str = "",
+    sample: str = "10s",
+    max_memory: str = "",
 ) -> dict[str, Any]:
     """Predict the effect of `plan` (such as "rebalance" or "new node") on a real cluster, without changing it.
 
     `of` is a node's address or a file, `by` is the metric that counts as load, `save` is a file to store the statistics
-    in, and `shards` the number of shards to end with. Returns the busiest node's share of the load, the slots and keys
-    moved, and the commands that carry out the plan.
+    in, and `shards` the number of shards to end with. Returns the busiest node's share of the load, the memory of the
+    fullest, what moves, and the commands that carry out the plan.
     """
     _check_plan(plan, shards)
-    layout = _read_layout(of)
+    layout = _read_layout(of, log, sample)
     if save:
         layout.save(save)
-    planned = _apply_plan(layout.measure_by(by), plan, shards)
+    layout = layout.measure_by(by)
+    if max_memory:
+        layout = layout.limit_memory(max_memory)
+    name = f"{shards} shards, {plan}" if shards else plan
+    try:
+        planned = _apply_plan(layout, plan, shards)
+    except ScenarioError as error:
+        if not max_memory:
+            raise
+        return {"problem": f"{name}: {error}"}  # The data may fit with another plan.
+    moves, memory = planned.moves, planned.memory
     shares = ", ".join(f"{node} {share:.1%}" for node, share in planned.shares.items())
     return {
         "busiest_percent": round(100 * max(planned.shares.values()), 2),
-        "slots_moved": len(planned.moved_slots),
-        "keys_moved": planned.moved_keys,
-        "shares": f"{plan}, {planned.metric}: {shares}",
+        "fullest_node_mb": max(memory.values()) / 1e6 if memory else None,
+        "slots_moved": len(moves.slots),
+        "keys_moved": moves.keys,
+        "moved_mb": moves.memory / 1e6 if memory else None,
+        "notes": "\n".join(planned.notes),
+        "shares": f"{name}, {planned.metric}: {shares}",
+        "moves": planned.describe_moves(),
         "commands": "\n".join(planned.commands),
     }
 

@@ -3,6 +3,7 @@
 import re
 import shlex
 import signal
+import time
 from collections import Counter
 from contextlib import contextmanager
 from random import Random
@@ -10,9 +11,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from hashslot.admin.balancing import rebalance_by_load
+from hashslot.admin.balancing import load_sampler
 from hashslot.admin.balancing.balancer import Balancer
-from hashslot.admin.balancing.load_sampler import choose_statistics_setting
+from hashslot.admin.balancing.slot_statistics import choose_statistics_setting
 from hashslot.admin.moves import resharding
 from hashslot.admin.remote.connection import AdminConnection, parse_host_port
 from hashslot.client.options import ConnectOptions
@@ -119,7 +120,7 @@ def test_statistics_that_are_off_are_reported_with_the_remedy(nodes):
 def test_redis_7_is_balanced_by_keys_and_memory_only(tmp_path):
     with create_cluster("redis", tmp_path) as nodes:
         error = run("rebalance", nodes[0].address, "--by", "cpu", status=1).stderr
-        assert "has no CLUSTER SLOT-STATS" in error and "Use --by keys or --by memory" in error
+        assert "has no CLUSTER SLOT-STATS" in error and "Measure keys or memory" in error
         events = []
         balancer = Balancer(parse_host_port(nodes[0].address), ConnectOptions(), events.append)
         balancer.start()
@@ -133,6 +134,9 @@ def test_redis_7_is_balanced_by_keys_and_memory_only(tmp_path):
     [
         (["--watch"], "--watch needs --by"),
         (["--by", "keys", "--sample", "1"], "--sample needs --by cpu"),
+        (["--max-memory", "1GB"], "--max-memory needs --by"),
+        (["--by", "cpu", "--watch", "--max-memory", "1GB"], "and no --watch"),
+        (["--by", "cpu", "--max-memory", "much"], "is not a size"),
         (["--by", "cpu", "--cooldown", "1"], "--cooldown needs --watch"),
         (["--by", "cpu", "--threshold", "nan"], "--threshold must be a number"),
     ],
@@ -195,7 +199,7 @@ def test_load_of_scripts_is_balanced_only_where_the_statistics_cover_it(nodes, m
             node.client.get(key)
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(rebalance_by_load, "time", SimpleNamespace(sleep=send_load))
+        patch.setattr(load_sampler, "time", SimpleNamespace(sleep=send_load, monotonic=time.monotonic))
         if first.kind == "hashslot":
             output = run("rebalance", first.address, "--by", "cpu", "--dry-run").output
             assert "above the best possible placement" in output

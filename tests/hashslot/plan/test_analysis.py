@@ -14,8 +14,10 @@ from redis.crc import key_slot
 from hashslot import plan
 from hashslot.formats.key_patterns import KeyPatterns
 from hashslot.formats.tag_rules import TagRules
+from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.plan.analysis import build_report
 from hashslot.plan.reading.sources import WorkloadSource
+from hashslot.plan.totals.missing_shards import find_missing_slots
 from hashslot.plan.totals.workload import WorkloadTotals
 from tests.hashslot.plan.logs import write_log
 
@@ -201,8 +203,8 @@ def test_load_of_each_shard_equals_an_independent_count(tmp_path: Path) -> None:
     hottest, count = Counter(keys).most_common(1)[0]
     assert (report.hot_keys[0].name, report.hot_keys[0].requests, report.distinct_keys) == (hottest, count, len(set(keys)))
     assert (report.limits[0].cause, report.limits[0].shards) == (f"key {hottest}", -(-5000 // count))
-    assert four.balanced.busiest_to_mean < 1.01
-    assert count <= max(shard.requests for shard in many.balanced.per_shard) <= 1.01 * count
+    assert four.balanced.busiest_to_mean <= 1.02, "the aim of `rebalance --by`"
+    assert count <= max(shard.requests for shard in many.balanced.per_shard) <= 1.02 * count
 
 
 def test_hash_tag_that_sets_the_limit_is_named(tmp_path: Path) -> None:
@@ -237,7 +239,7 @@ def test_full_key_table_keeps_slot_loads_exact_and_marks_its_estimates(tmp_path:
     workload.add_source(WorkloadSource(path))
     exact, small = plan.run(path, shards=3), build_report(workload, [], [3])
     assert len(workload.keys.usage) <= 9000 and exact.estimated == []
-    assert small.estimated == ["distinct_keys", "hot_keys", "hot_tags"] and "(estimated)" in small.text()
+    assert small.estimated == ["distinct_keys", "hot_keys", "hot_tags", "large_tags"] and "(estimated)" in small.text()
     assert [shard.requests for shard in small.layouts[0].per_shard] == [each.requests for each in exact.layouts[0].per_shard]
     assert small.hot_keys[:5] == exact.hot_keys[:5]
     assert small.distinct_keys == pytest.approx(exact.distinct_keys, rel=0.08)
@@ -262,3 +264,27 @@ def test_busiest_slot_has_at_least_the_share_of_a_key_in_cross_slot_transactions
     requests = [line for user in range(20) for line in ("MULTI", f"INCR user:{user}", f"INCR total:{user % 2}", "EXEC")]
     (limit,) = plan.run(write_log(tmp_path, *requests)).limits
     assert (limit.share, limit.cause, limit.shards) == (0.5, "key total:0", 2)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_numbered_keys_are_never_taken_for_one_shard(seed: int) -> None:
+    """CRC16 is linear, so such keys cluster far more than random ones."""
+    random = Random(seed)
+    for _ in range(60):
+        suffix = bytes(random.choices(b"abc:", k=random.choice([0, random.randrange(60)])))
+        pattern = b"p%d:" % random.randrange(1000) + random.choice([b"%d", b"%05d", b"%x"]) + suffix
+        count, stored, requested = random.choice([16, 32, 100, 128, 500, 2000]), [0] * SLOT_COUNT, [0] * SLOT_COUNT
+        for number in range(count):
+            stored[key_slot(pattern % number)] = 1
+            requested[key_slot(pattern % random.randrange(2 * count))] = 1
+        assert find_missing_slots(stored, requested) == find_missing_slots(requested, stored) == [], pattern
+
+
+@pytest.mark.parametrize("shard", range(3))
+def test_log_of_one_shard_is_named_as_partial_and_gives_no_moves(shard: int, tmp_path: Path) -> None:
+    keys = [key for number in range(3000) if key_slot((key := f"k:{number}").encode()) * 3 // SLOT_COUNT == shard]
+    log = write_log(tmp_path, *(f"GET {key}" for key in keys))
+    for tags in ([], ["k:{*}"]):
+        report = plan.run(log, shards=3, tags=tags)
+        assert report.partial == ["requests", "bytes"] and not report.limits and report.layouts[0].balanced.moves is None
+        assert "only some shards" in report.text() and "What should move?" not in report.text() + report.html()

@@ -16,6 +16,7 @@ import pytest
 from click.testing import CliRunner
 
 from hashslot import plan
+from hashslot.admin.balancing import stored_data
 from hashslot.cli.main import main
 from hashslot.plan.reading import live
 from hashslot.plan.reading.sources import WorkloadSource
@@ -159,7 +160,7 @@ def test_running_server_is_monitored_with_a_warning_and_not_changed(kind: str, t
 
 
 def test_every_primary_of_a_cluster_is_read_and_unmeasured_keys_are_estimated(tmp_path: Path, monkeypatch: Any) -> None:
-    monkeypatch.setattr(live, "_SCAN_COUNT", 10)
+    monkeypatch.setattr(stored_data, "_MIN_PART_OF_DATASET", 0)  # So few keys explain little of a node's memory.
     with ProcessCluster(tmp_path, ["redis8"] * 3, formed_by="files") as cluster:
         for shard, node in enumerate(cluster.servers):
             node.client.mset({key_in_shard(shard, number): 1 for number in range(100 * shard + 100)})
@@ -169,7 +170,7 @@ def test_every_primary_of_a_cluster_is_read_and_unmeasured_keys_are_estimated(tm
         partial = plan.run(cluster.servers[0].address, monitor_s=0, shards=3)
     assert all(shard.requests for shard in full.layouts[0].per_shard) and (full.estimated, partial.estimated) == (
         [],
-        ["distinct_keys"],
+        ["distinct_keys", "large_tags"],
     )
     for report in (full, partial):
         assert [shard.keys for shard in report.layouts[0].per_shard] == [100, 200, 300]

@@ -15,11 +15,12 @@ from hypothesis import strategies as st
 
 from hashslot.formats.tag_rules import TagRules
 from hashslot.node.text.quoting import quote_bytes
+from hashslot.placement.slot_loads import SlotLoads
 from hashslot.plan.operations import group_operations
 from hashslot.plan.reading.files import split_lines
 from hashslot.plan.reading.monitor_log import split_quoted
 from hashslot.plan.reading.sources import WorkloadSource
-from hashslot.plan.records import SCRIPT_CLIENT, KeyCount, LoggedRequest, PlanError, SlotStatistics, StoredKey, TracedRequest
+from hashslot.plan.records import SCRIPT_CLIENT, KeyCount, LoggedRequest, PlanError, StoredKey, TracedRequest
 from hashslot.plan.totals.workload import WorkloadTotals
 from tests.hashslot.plan.logs import format_log
 
@@ -230,7 +231,7 @@ def test_table_without_a_known_header_is_refused_with_one_to_add(read: Read, dat
 
 def test_slot_statistics_are_detected(read: Read) -> None:
     (record,) = read(json.dumps({"slots": {"a": [[0, 1]]}, "costs": {"key-count": {"1": 5}}}, indent=1))
-    assert isinstance(record, SlotStatistics) and (record.slots, record.costs["key-count"][:3]) == ({"a": [0, 1]}, [0, 5, 0])
+    assert isinstance(record, SlotLoads) and (record.slots, record.costs["keys"][:3]) == ({"a": [0, 1]}, [0, 5, 0])
 
 
 @pytest.mark.parametrize(

@@ -18,7 +18,7 @@ from hashslot.simulation.keys import load_key_weights
 from hashslot.simulation.placement import SCHEMES, HashedKeys, jump_hash
 from hashslot.simulation.ready import gossip, hot_key, placement, what_if
 from hashslot.simulation.scripted_cluster import AveragedCluster
-from hashslot.simulation.slot_loads import fetch_slot_loads, read_slot_loads
+from hashslot.simulation.slot_sources import read_slot_loads
 from hashslot.simulation.values import ScenarioError
 from hashslot.sweeps.cli import simulate
 from tests.support.processes.up import UpProcess
@@ -104,8 +104,8 @@ def test_node_among_scripted_peers_sends_as_much_as_in_a_full_cluster() -> None:
 
 def test_what_if_uses_the_planner_of_rebalance() -> None:
     shop = ROOT / "docs" / "simulation" / "shop.json"
-    loads = read_slot_loads(shop)
-    plan = plan_by_load(loads.slots, loads.costs["cpu-usec"])
+    loads = read_slot_loads(str(shop))
+    plan = plan_by_load(loads.slots, loads.costs["cpu"])
     metrics = what_if.scenario(of=str(shop), by="cpu", plan="even load")
     assert metrics["slots_moved"] == len(plan.slots) > 0
     assert metrics["busiest_percent"] == round(100 * max(plan.after.values()) / sum(plan.after.values()), 2)
@@ -137,7 +137,7 @@ def test_what_if_queries_a_running_cluster_without_changing_it(tmp_path: Path) -
                 owner.set(f"{{x}}{index}", index)
         of = f"127.0.0.1:{cluster.port}"
         metrics: dict[str, Any] = what_if.scenario(of=of, plan="as it is", save=str(saved))
-        assert metrics["busiest_percent"] == 100 and fetch_slot_loads(f"redis://{of}").costs["key-count"][slot] == 9
+        assert metrics["busiest_percent"] == 100 and read_slot_loads(f"redis://{of}").costs["keys"][slot] == 9
         with cluster.connect() as client:
             assert client.execute_command("CLUSTER SLOTS") == before
     assert what_if.scenario(of=str(saved), plan="new node")["slots_moved"] == SLOT_COUNT // 4

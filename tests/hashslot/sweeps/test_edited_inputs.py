@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from hashslot.simulation.slot_loads import read_slot_loads
+from hashslot.simulation.slot_sources import read_slot_loads
 from hashslot.simulation.values import ScenarioError
 from hashslot.sweeps.cli import simulate
 from hashslot.sweeps.scenario import load_scenario
@@ -18,7 +18,7 @@ LOADS = '{"slots": {"a": [[0, 16383]]},\n"costs": {"cpu": {"5": 1200}}}\n'
 @pytest.mark.parametrize("end", ["\n", "\r\n"])
 def test_files_load_in_every_encoding_and_line_ending(encoding: str, end: str, tmp_path: Path) -> None:
     (tmp_path / "a.json").write_bytes(LOADS.replace("\n", end).encode(encoding))
-    assert read_slot_loads(tmp_path / "a.json").costs["cpu"][5] == 1200
+    assert read_slot_loads(str(tmp_path / "a.json")).costs["cpu"][5] == 1200
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
@@ -48,7 +48,7 @@ def test_no_break_space_in_a_scenario_is_named(tmp_path: Path) -> None:
 def test_invalid_slot_statistics_are_rejected_with_the_cause(old: str, new: str, cause: str, tmp_path: Path) -> None:
     (tmp_path / "a.json").write_text(LOADS.replace(old, new))
     with pytest.raises(ScenarioError, match=cause):
-        read_slot_loads(tmp_path / "a.json")
+        read_slot_loads(str(tmp_path / "a.json"))
 
 
 def test_question_and_file_name_are_escaped(tmp_path: Path) -> None:
