@@ -35,6 +35,18 @@ def remove_braces(key: bytes) -> bytes:
     return key.translate(None, b"{}")
 
 
+def _advise_on(rule: str) -> str:
+    """Return how to write the invalid `rule`. One with several pairs of braces gets the rules that it may mean."""
+    if _ADDED_PREFIX.match(rule):
+        kept_braces = [(1, rule.index("}"))]
+    else:
+        kept_braces = [(rule.find("{"), rule.rfind("}")), (rule.rfind("{"), rule.rfind("}"))]
+    meant = ["".join(char for at, char in enumerate(rule) if char not in "{}" or at in kept) for kept in kept_braces]
+    if rule.count("{") > 1 and (valid := list(filter(_RULE.fullmatch, dict.fromkeys(meant)))):
+        return f"A rule ignores the braces that keys have, and marks the new tag. Write {' or '.join(map(repr, valid))}."
+    return "Write a key pattern with one part in braces, such as 'user:{*}:*', or a prefix to add, such as '+{app}*'."
+
+
 class TagRules:
     """A set of rules. A key follows the longest rule that it matches, which replaces any hash tag that it has."""
 
@@ -46,10 +58,7 @@ class TagRules:
         self.rules = list(dict.fromkeys(rules))
         for rule in self.rules:
             if not _RULE.fullmatch(rule):
-                raise ValueError(
-                    f"Invalid tag {rule!r}. Write a key pattern with one part in braces, such as 'user:{{*}}:*', "
-                    "or a prefix to add, such as '+{app}*'."
-                )
+                raise ValueError(f"Invalid tag {rule!r}. {_advise_on(rule)}")
         patterns = {rule: _ADDED_PREFIX.sub("{}", rule) for rule in self.rules}
         longest_first = sorted(self.rules, key=lambda rule: -len(patterns[rule].replace("*", "")))
         self._expressions = {rule: compile_pattern(patterns[rule]) for rule in longest_first}

@@ -69,7 +69,10 @@ KINDS = {
     ),
     NO_SCRIPT_KEYS: ProblemKind("Scripts without keys, which the target refuses", "Pass each script at least one key."),
     UNDECLARED_IN_SLOT: ProblemKind(
-        "Scripts that use undeclared keys in their own slot, which is safe except while that slot moves", "", True
+        "Scripts that use undeclared keys in their own slot. A key-by-key move can split such a key across two nodes, "
+        "which atomic migration avoids",
+        "",
+        True,
     ),
     BROADCAST: ProblemKind(
         "Commands that the client must send to every primary, as RedisCluster does outside pipelines", "", True

@@ -134,12 +134,11 @@ def _format_fixes(report: PlanReport) -> Iterator[str]:
         yield "<p>Keys with the same hash tag, the part in braces, share a slot. The figures show what that costs: the"
         yield "busiest shard as a multiple of the mean. To try a proposal, run the command again with its options.</p>"
         rows = [["As it is", *(f"{layout.busiest_to_mean:.2f}" for layout in report.layouts)]]
-        proposals = wording.rank_proposals(report.proposals)
-        for number, proposal in enumerate(proposals, 1):
+        for number, proposal in enumerate(report.proposals, 1):
             balance = (f"{each:.2f}" for each in proposal.busiest_to_mean)
             rows.append([f"Proposal {number} {wording.describe_fixes(report, proposal)}", *balance])
         yield _format_table(["hash tags", *(f"{each.shards}&nbsp;shards" for each in report.layouts)], rows, 0)
-        for number, proposal in enumerate(proposals, 1):
+        for number, proposal in enumerate(report.proposals, 1):
             yield f"<h3>Proposal {number}</h3>"
             yield from _format_proposal(report, proposal)
     if remedies := wording.list_remedies(report):
@@ -151,7 +150,8 @@ def _format_fixes(report: PlanReport) -> Iterator[str]:
 def _format_proposal(report: PlanReport, proposal: TagProposal) -> Iterator[str]:
     """Yield the HTML for a hash tag `proposal`: its caveats, its tags, and the operations that it does not fix."""
     yield from (f"<p>{escape(caveat)}</p>" for caveat in wording.list_proposal_caveats(report, proposal))
-    yield _format_matches(proposal.matches)
+    if proposal.matches:
+        yield _format_matches(proposal.matches)
     rows = []
     for group in proposal.remaining[:_MAX_PROBLEMS]:
         what = f"<b>{escape(group.command)}</b> {' '.join(map(_code, group.patterns))}"

@@ -95,7 +95,6 @@ def format_proposals(
 ) -> Iterator[str]:
     """Yield the report lines for each of `proposals`: its hash tags, what they fix, and their effect on the balance."""
     before = [layout.busiest_to_mean for layout in report.layouts]
-    proposals = wording.rank_proposals(proposals)
     for index, proposal in enumerate(proposals):
         balance = wording.describe_balance(report, proposal.busiest_to_mean, before)
         yield f"  {'or ' if index else ''}{format_tags(proposal.tags)}"

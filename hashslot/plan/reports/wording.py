@@ -23,7 +23,6 @@ METRIC_NAMES = {"requests": "requests", "bytes": "request bytes", "keys": "keys"
 _SHARE_A_TAG = "Build the keys of each {commands} from one hash tag, or split the request by slot."
 _FAR_LIMIT_SHARDS = 100
 _NOTABLE_SLOT_SHARE = 0.1
-_CROWDED_SLOT_SHARE = 0.25
 
 
 def format_metric(metric: str, value: int) -> str:
@@ -113,8 +112,8 @@ def state_verdict(report: PlanReport) -> str:
 
 
 def format_tag_options(tags: Iterable[str]) -> str:
-    """Return the command-line options that try `tags`."""
-    return " ".join(f"--tag {shlex.quote(tag)}" for tag in tags)
+    """Return the command-line options that try `tags`, or say that none is needed."""
+    return " ".join(f"--tag {shlex.quote(tag)}" for tag in tags) or "No --tag"
 
 
 def describe_fixes(report: PlanReport, proposal: TagProposal) -> str:
@@ -122,14 +121,6 @@ def describe_fixes(report: PlanReport, proposal: TagProposal) -> str:
     total = _count_slot_problems(report)
     share = f"all {total:,}" if proposal.fixes == total else f"{proposal.fixes:,} of {total:,}"
     return f"should fix {share}, judging by a sample" if proposal.is_estimate else f"fixes {share}"
-
-
-def rank_proposals(proposals: Iterable[TagProposal]) -> list[TagProposal]:
-    """Return `proposals` in the order of showing. One that splits operations precedes those that crowd a slot."""
-    listed = list(proposals)
-    if listed and listed[0].busiest_slot_share > _CROWDED_SLOT_SHARE:
-        listed.sort(key=lambda proposal: not any(group.separate for group in proposal.remaining))
-    return listed
 
 
 def describe_remedy(group: RemainingGroup) -> str:
@@ -146,11 +137,13 @@ def describe_matches(matches: TagMatches) -> str:
 
 
 def list_proposal_caveats(report: PlanReport, proposal: TagProposal) -> list[str]:
-    """Return a warning if the hash tags of `proposal` would put all or much of the load in one slot, or else none."""
+    """Return a warning if `proposal` would put all or much of the load in one slot, or a note if it has no tags."""
     if proposal.tags == [PREFIX_ALL_KEYS]:
         return [
             "Many libraries have a setting for such a prefix. All keys are then on one shard, so more shards do not help."
         ]
+    if not proposal.tags:
+        return ["Keep the names that the keys have today. Only the tags that you gave separate them."]
     share = proposal.busiest_slot_share
     if share > _NOTABLE_SLOT_SHARE and all(share > limit.share for limit in report.limits[:1]):
         return [f"One slot then has {format_share(share)} of the {METRIC_NAMES[report.metric]}, and cannot be split."]

@@ -16,6 +16,7 @@ from hashslot.plan.totals.groups import KeySet
 PREFIX_ALL_KEYS = "+{app}*"
 _MAX_RULES = 12
 _NAME = re.compile(r"[^\W_]+")
+_NAME_IN_NAMESPACE = re.compile(r"([^*]+:)([^:*]+):")
 _NAMESPACE = re.compile(r"(.*?[^\W_][:/|#.]).+")
 
 
@@ -98,12 +99,19 @@ def end_tags_at_separator(rules: Iterable[str], matches_a_key: Callable[[str], b
                 yield longer
 
 
-def tag_shared_name(patterns: Sequence[str]) -> Iterator[list[str]]:
+def tag_shared_name(patterns: Sequence[str], is_narrow: Callable[[str], bool]) -> Iterator[list[str]]:
     """Yield candidate lists of rules that make a word shared by all key `patterns` their hash tag.
 
-    A common prefix is tried first, as in `{rq}:*`, and then words in any position.
+    The last name of a common prefix with several is tried first, because libraries put a queue's name there. That gives
+    `bull:{*}:*` if the rule `is_narrow`, or else `bull:{pdf}:*`. Then follow the whole prefix, as in `{rq}:*`, and words
+    in any position.
     """
     start = commonprefix(patterns)  # noqa: RUF071 (these are not paths)
+    if match := _NAME_IN_NAMESPACE.match(start):
+        namespace, name = match.groups()
+        if is_narrow(for_any_name := f"{namespace}{{*}}:*"):
+            yield [for_any_name]
+        yield [f"{namespace}{{{name}}}:*"]
     for end in range(len(start), 0, -1):
         following = {pattern[end : end + 1] for pattern in patterns}
         if start[end - 1].isalnum() and not any(map(str.isalnum, following)):

@@ -4,11 +4,15 @@ Key patterns that operations use together, directly or through other patterns, f
 of these that works for all its operations, and separates no other keys:
 
     user:{*}:*      an ID that the keys share, which keeps the load spread
+    bull:{*}:*      the name of a queue or the like, which gives each its own slot
     {rq}:*          a name that they share, which puts the family into one slot
     +{cart}order:*  an added prefix, which does the same for keys that have nothing in common
 
 That proposal fixes all that a renaming can fix. The alternatives spread the load better, and leave some operations.
 If only some keys of an operation share an ID, one alternative tags those, and names the keys to take out of it.
+
+If the user's own rules separate keys that share a tag today, the first proposal drops those rules. An alternative keeps
+them, and names the keys to take out.
 """
 
 from collections import Counter
@@ -28,6 +32,8 @@ _MAX_FAMILIES = 40
 _MAX_TRIED_GROUPS = 30
 _MAX_SCORED_GROUPS = 150
 _SAMPLES_OF_OTHER_FAMILIES = 3
+_MAX_SEPARATE_PATTERNS = 5
+"""An operation that would have to give up more key patterns needs a new design, and gets no advice to split it."""
 
 
 @dataclass(slots=True)
@@ -70,6 +76,7 @@ class TagSearch:
         self._compile = lru_cache(16)(_compile_check)
         self._matches_a_key = cache(lambda rule: any(map(compile_pattern(rule).fullmatch, keys)))
         self._given = given
+        self._keys = keys
         self._failing = [group for group in groups if group.kind in SLOT_KINDS]
         self._fixable = [group for group in self._failing if group.declares_keys]
         self._key_sets = {group: Counter(group.samples) for group in self._failing}
@@ -85,14 +92,16 @@ class TagSearch:
         The set that fixes the most comes first.
         """
         found = [self._tag_families(self._fixable)]
-        if any("{*}" not in rule for rule in found[0] if rule not in self._given.rules):
+        if not all(self._spreads_load(rule) for rule in found[0] if rule not in self._given.rules):
             atomic = [group for group in self._fixable if group.command not in SPLIT_BY_CLIENTS]
             found.append(self._tag_related_keys(self._tag_ids(), atomic))
             if atomic != self._fixable:
                 found.append(self._tag_families(atomic))
+        if self._given.rules:
+            found.append(self._given.rules)
         by_fixes: dict[int, CheckedRules] = {}
         for rules in found:
-            if rules != self._given.rules and self._fixes_all(rules, self._working):
+            if self._fixes_all(rules, self._working):
                 checked = self._check(rules)
                 by_fixes.setdefault(checked.fixes, checked)
         return [by_fixes[fixes] for fixes in sorted(by_fixes, reverse=True) if fixes or by_fixes[fixes].separate]
@@ -101,6 +110,15 @@ class TagSearch:
         """Return the proposal that prefixes every key with the same hash tag. It need not be tested against the samples."""
         remaining = [(group, group.count) for group in self._failing if not group.declares_keys]
         return CheckedRules([candidates.PREFIX_ALL_KEYS], sum(group.count for group in self._fixable), remaining)
+
+    def _spreads_load(self, rule: str) -> bool:
+        """Return whether `rule` gives the workload's keys more than one hash tag."""
+        return "{*}" in rule and len(_collect_tags(rule, self._keys)) > 1
+
+    def _is_narrow(self, rule: str) -> bool:
+        """Return whether `rule` gives the workload's keys only tags that it also gives those of failing operations."""
+        failing_keys = chain.from_iterable(self._list_key_sets(self._fixable, MIN_SAMPLES))
+        return _collect_tags(rule, self._keys) <= _collect_tags(rule, failing_keys)
 
     def _check(self, rules: list[str]) -> CheckedRules:
         """Try the hash tag `rules` on the sampled failing operations. Return how many they fix, and which still fail."""
@@ -114,12 +132,16 @@ class TagSearch:
         if not group.declares_keys or group.command in SPLIT_BY_CLIENTS:
             return []
         key_sets = self._list_key_sets([group], MIN_SAMPLES)
-        related = candidates.select_related_keys(key_sets, self._find_pattern)
+        if all(map(self._compile(), key_sets)):  # Only the user's rules separate these keys.
+            related = [tuple(key for key in keys if self._given.apply(key)[0]) for keys in key_sets]
+        else:
+            related = candidates.select_related_keys(key_sets, self._find_pattern)
         kept = set(map(self._find_pattern, chain.from_iterable(related)))
         remainders = (tuple(key for key in keys if self._find_pattern(key) in kept) for keys in key_sets)
         if not related or not all(map(self._compile(*rules), remainders)):
             return []
-        return sorted(set(map(self._find_pattern, chain.from_iterable(key_sets))) - kept)
+        separate = set(map(self._find_pattern, chain.from_iterable(key_sets))) - kept
+        return sorted(separate) if len(separate) <= _MAX_SEPARATE_PATTERNS else []
 
     def _count_remaining(self, rules: list[str], group: OperationGroup, limit: int | None = None) -> int:
         """Estimate how many operations of `group` would still fail after the hash tag `rules` have renamed their keys.
@@ -181,16 +203,17 @@ class TagSearch:
     def _list_candidates(self, family: _KeyFamily, rules: list[str]) -> Iterator[list[str]]:
         """Yield the sets of hash tag rules to try on the related keys in `family`.
 
-        The first set is `rules`. Each further set adds candidate rules, which replace the user's own rules for these keys.
+        The first set is `rules`. The others lack the user's own rules for these keys, and all but one add candidate rules.
         """
         yield rules
         key_sets, patterns = self._list_key_sets(family.groups, MIN_SAMPLES), sorted(family.patterns)
         keys = list(chain.from_iterable(key_sets))
         replaced = {self._given.apply(key)[0] for key in keys}
         for added in chain(
+            [[]],
             self._list_id_candidates(key_sets),
             candidates.add_existing_tag(keys, self._find_pattern),
-            candidates.tag_shared_name(patterns),
+            candidates.tag_shared_name(patterns, self._is_narrow),
             candidates.add_prefix(patterns),
             [[candidates.PREFIX_ALL_KEYS]],
         ):
@@ -241,6 +264,11 @@ def _compile_check(*rules: str) -> Callable[[KeySet], bool]:
     apply = TagRules(rules).apply
     find_tag = cache(lambda key: hash_tag(apply(key)[1]))
     return lambda keys: len(set(map(find_tag, keys))) == 1
+
+
+def _collect_tags(rule: str, keys: Iterable[bytes]) -> set[bytes]:
+    """Return the hash tags that `rule` gives those `keys` that it matches."""
+    return {hash_tag(name) for matched, name in map(TagRules([rule]).apply, keys) if matched}
 
 
 def _decode_pattern(pattern: bytes) -> str:

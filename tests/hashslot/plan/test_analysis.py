@@ -174,7 +174,7 @@ def test_alternatives_leave_commands_that_clients_split_and_then_all_but_ids(tmp
     complete, by_prefix, by_id, one_prefix = report.proposals
     assert (complete.tags, complete.fixes, one_prefix.tags) == ([*by_prefix.tags, "{item}:*"], 100, ["+{app}*"])
     assert (by_id.tags, by_id.fixes) == (["v*:cart:{*}", "v*:shop:*:order:{*}"], 30)
-    assert (by_prefix.tags, by_prefix.fixes) == (["{queue:mail}:*", *by_id.tags], 80)
+    assert (by_prefix.tags, by_prefix.fixes) == (["queue:{*}:*", *by_id.tags], 80)
     assert "Send MGET once per slot" in report.text()
 
 

@@ -1,5 +1,6 @@
 """Proposals follow from the keys that must share a slot, and do what they claim when they are given as tags."""
 
+import re
 from pathlib import Path
 from random import Random
 
@@ -8,6 +9,7 @@ import pytest
 from hashslot import plan
 from hashslot.formats.tag_rules import TagRules
 from hashslot.plan.reports.report import PlanReport
+from hashslot.plan.reports.wording import format_tag_options
 from hashslot.plan.totals import groups
 from tests.hashslot.plan.logs import write_log
 
@@ -24,6 +26,9 @@ def plan_and_verify(directory: Path, requests: list[str], tags: tuple[str, ...] 
     """Return the report, after checking that each proposal leaves exactly the operations that it lists."""
     log = write_log(directory, *requests)
     report = plan.run(log, shards=1, tags=tags)
+    if report.proposals:
+        assert f"What would fix it?\n  {format_tag_options(report.proposals[0].tags)}\n" in report.text()
+        assert report.proposals[0].fixes == max(proposal.fixes for proposal in report.proposals)
     for proposal in report.proposals:
         tagged = plan.run(log, shards=1, tags=proposal.tags)
         assert sum(problem.count for problem in tagged.problems) == sum(group.count for group in proposal.remaining)
@@ -119,7 +124,7 @@ def test_given_tags_get_an_example_or_a_warning(tmp_path: Path) -> None:
         assert output.count("Warning: this tag matches no key") == 2 and "+{q}*" in output
 
 
-def test_report_leads_with_the_id_to_tag_and_the_keys_to_take_out_of_a_transaction(tmp_path: Path) -> None:
+def test_alternative_names_the_id_to_tag_and_the_keys_to_take_out_of_a_transaction(tmp_path: Path) -> None:
     random = Random(1)
     requests = []
     for order in range(200):
@@ -129,8 +134,65 @@ def test_report_leads_with_the_id_to_tag_and_the_keys_to_take_out_of_a_transacti
     report = plan.run(log, shards=8)
     (split,) = (each for each in report.proposals if each.remaining)
     assert (split.tags, split.remaining[0].separate) == (["cart:{*}", "user:{*}:*"], ["jobs", "order:*", "stock:*"])
-    assert "What would fix it?\n  --tag 'cart:{*}' --tag 'user:{*}:*'\n" in report.text()
+    assert not report.proposals[0].remaining and "  or --tag 'cart:{*}' --tag 'user:{*}:*'\n" in report.text()
     for text in (report.text(), report.html()):
         assert "Take jobs order:* stock:* out of the MULTI" in text and "Unlike the table, this counts" in text
     hidden = plan.run(log, shards=8, hide_keys=True).text()
     assert "out of the MULTI" in hidden and "stock" not in hidden
+
+
+def run_queue(random: Random, prefix: str) -> list[str]:
+    """Return scripts like BullMQ's, which declare some keys of the queue and use a job's keys without declaring them."""
+    parts = ["wait", "paused", "meta", "id", "active", "completed", "delayed", "events", "marker", "stalled", "limiter"]
+    scripts = [(random.sample(parts, random.randint(6, 11)), random.sample(["", ":lock", ":logs"], 2)) for _ in range(3)]
+    requests = []
+    for job in range(random.randint(1, 12)):
+        for declared, suffixes in scripts:
+            requests.append(f"EVALSHA s {len(declared)} " + " ".join(f"{prefix}:{part}" for part in declared))
+            requests += [f"[0 lua] EXISTS {prefix}:{job}{suffix}" for suffix in suffixes]
+    return requests
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_queues_get_their_names_as_tags_and_no_advice_to_split_their_scripts(tmp_path: Path, seed: int) -> None:
+    random = Random(seed)
+    names = random.sample(["pdf", "mail", "send-sms", "video_jobs"], random.randint(1, 3))
+    requests = [request for name in names for request in run_queue(random, f"bull:{name}")]
+    report = plan_and_verify(tmp_path, requests + random.choice([[], OTHER_LOAD]))
+    assert (report.proposals[0].tags, report.proposals[0].remaining) == (["bull:{*}:*"], [])
+    assert "out of the" not in report.text()
+
+
+def test_name_of_a_queue_is_spelled_out_if_other_keys_have_its_namespace(tmp_path: Path) -> None:
+    requests = run_queue(Random(1), "app:pdf") + [f"GET app:page:{number}" for number in range(50)]
+    assert plan_and_verify(tmp_path, requests).proposals[0].tags == ["app:{pdf}:*"]
+
+
+@pytest.mark.parametrize("trial", ["{*:u:*}:*", "{t3:u:*}:*", "*:u:{*}:*"])
+def test_trial_tag_that_separates_keys_is_dropped_or_kept_without_the_shared_keys(tmp_path: Path, trial: str) -> None:
+    requests = []
+    for number in range(60):
+        tenant, user = f"{{t{number % 5}}}", number % 7
+        requests += transaction(f"{tenant}:u:{user}:cart", f"{tenant}:u:{user}:visits", f"{tenant}:stats")
+        requests.append(f"EVALSHA s 2 {tenant}:u:{user}:rate {tenant}:quota")
+    report = plan_and_verify(tmp_path, requests, (trial,))
+    dropped, kept = report.proposals
+    assert (dropped.tags, dropped.remaining, kept.tags) == ([], [], [trial])
+    for text in (report.text(), report.html()):
+        assert "Keep the names that the keys have today" in text
+        assert "Take t*:stats out of the MULTI" in text and "Take t*:quota out of the EVALSHA" in text
+
+
+@pytest.mark.parametrize(
+    ("rule", "advice"),
+    [
+        ("{t6305}:u:{*}:*", "Write '{t6305:u:*}:*' or 't6305:u:{*}:*'."),
+        ("{{t6305}:u:*}:*", "Write '{t6305:u:*}:*'."),
+        ("+{app}{t1}:*", "Write '+{app}t1:*'."),
+        ("{}{}", "Write a key pattern with one part in braces"),
+        ("{a{b", "Write a key pattern with one part in braces"),
+    ],
+)
+def test_rule_with_the_braces_of_the_keys_is_refused_with_the_rules_that_work(rule: str, advice: str) -> None:
+    with pytest.raises(ValueError, match=re.escape(advice)):
+        TagRules([rule])

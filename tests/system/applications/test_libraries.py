@@ -171,4 +171,7 @@ def test_plan_agrees_with_a_replay_on_a_redis_cluster(
     with start("redis", tmp_path) as server, record_monitor_log(server, log):
         run_app(name, f"redis://127.0.0.1:{server.port}/0", default=PLANNED_APPS)
     assert compare_plan_with_replay(redis_cluster_of_three, log, [])
-    assert not compare_plan_with_replay(redis_cluster_of_three, log, plan.run(log).proposals[0].tags)
+    report = plan.run(log)
+    assert not compare_plan_with_replay(redis_cluster_of_three, log, report.proposals[0].tags)
+    if name == "bullmq":
+        assert "What would fix it?\n  --tag 'bull:{*}:*'\n" in report.text() and "out of the" not in report.text()
