@@ -102,7 +102,7 @@ def plan_by_load(
     If the other slots with load or bytes have at most 30,000 placements, as nine slots have on three nodes, then `best`
     is within 0.5 % of the optimum, and no cheaper plan meets those conditions. Otherwise both come from a heuristic.
     It is weakest if `max_bytes` is tight and a node has only dozens of occupied slots. It can then miss a placement
-    within the bound, or find a better one when it plans again.
+    within the bound, or rarely find a better one when it plans again.
 
     Args:
         costs: The load of each slot, indexed by slot. If `LoadHistory` estimates it, give that the `sizes` too.

@@ -116,6 +116,13 @@ def find_placement(problem: PackingProblem, limit: float, start: Placement) -> P
     packing = _Packing(problem, limit, start)
     if packing.relieve_nodes():
         return packing.placement
+    heavy = [slot for slot in start if problem.magnitudes[slot] >= _LIGHT_SLOT]
+    if heavy and problem.max_bytes < math.inf:
+        # A large cold slot may belong beside a hot one although nothing evicts it.
+        packing = _Packing(problem, limit, start)
+        packing.give_up_places(heavy)
+        if packing.relieve_nodes():
+            return packing.placement
     return next(_search_exhaustively(problem, limit, math.inf), None)
 
 
@@ -225,6 +232,11 @@ class _Packing:
         self._last_target = 0
         self._max_steps = min(_MAX_STEPS, _MAX_STEPS_PER_SLOT * len(start))
         self._steps = 0
+
+    def give_up_places(self, slots: Iterable[int]) -> None:
+        """Let `relieve_nodes` place `slots` anew, whatever the price."""
+        self._evict(slots)
+        self._is_stuck = True
 
     def relieve_nodes(self) -> bool:
         """Move slots until no node is overfull, and return whether that has succeeded."""

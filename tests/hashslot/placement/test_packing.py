@@ -98,13 +98,17 @@ def test_small_plans_are_as_good_as_an_exhaustive_search(seed, mode):
 
 
 @pytest.mark.parametrize("seed", range(60))
-def test_any_bounded_plan_reaches_its_goal_and_a_suggested_bound_works(seed):
+def test_any_bounded_plan_reaches_its_goal_and_is_final(seed):
     random = Random(seed)
     counts = [random.choice([1, 5, 60]) for _ in range(random.randint(2, 8))]
     numbers = itertools.count()
     slots = {f"n{node}": list(itertools.islice(numbers, count)) for node, count in enumerate(counts)}
     costs = [random.paretovariate(1.2) for _ in range(sum(counts))]
     sizes = [round(KB * random.paretovariate(1.5)) for _ in costs]
+    for owned in slots.values():  # An empty slot is the one that stays.
+        owned.append(next(numbers))
+        costs.append(0)
+        sizes.append(0)
     max_bytes = max(*sizes, sum(sizes) / len(slots)) * random.uniform(1, 1.3)
     try:
         plan = plan_by_load(slots, costs, sizes=sizes, max_bytes=max_bytes)
@@ -115,6 +119,7 @@ def test_any_bounded_plan_reaches_its_goal_and_a_suggested_bound_works(seed):
     assert all(after.values()), "a node without slots would become a replica"
     assert find_highest(slots, sizes, plan) <= max_bytes
     assert plan.compute_excess(plan.after) <= (2.001 if plan.moves else 5)
+    assert not plan_by_load(after, costs, sizes=sizes, max_bytes=max_bytes).moves
 
 
 @pytest.mark.parametrize("requests", [300, 6000])
