@@ -28,8 +28,8 @@ class MigrationSpeed:
         return moves * self.per_move_s + slots * self.per_slot_s + keys * self.per_key_s + size * self.per_byte_s
 
 
-ATOMIC_SPEED = MigrationSpeed(0.3, 1e-5, 3e-6, 1e-8)
-KEY_BY_KEY_SPEED = MigrationSpeed(0.1, 2e-3, 2e-5, 1e-8)
+ATOMIC_SPEED = MigrationSpeed(0.2, 3e-5, 2.5e-6, 3e-9)
+KEY_BY_KEY_SPEED = MigrationSpeed(0.2, 1.2e-3, 1.7e-5, 8e-9)
 """docs/internals/benchmarks.md has the measurements behind both."""
 
 
