@@ -34,14 +34,6 @@ type _Transfer = tuple[int, NodeId, NodeId]
 """A slot, its source and its target."""
 
 
-class MemoryBound(Struct, frozen=True):
-    """The most bytes that a node may hold, the bytes of each slot, and those of each node before a plan."""
-
-    max_bytes: float
-    sizes: Sequence[float]
-    before: Mapping[NodeId, float]
-
-
 class LoadPlan(Struct, frozen=True):
     """Slot moves, and each node's load `before` and `after` them."""
 
@@ -51,10 +43,9 @@ class LoadPlan(Struct, frozen=True):
     weights: Mapping[NodeId, float]
     """Each node's weight, scaled to a mean of 1."""
     best: float
-    """The highest load per unit of weight in the best placement found, within the `bound` if there is one."""
+    """The highest load per unit of weight in the best placement found, within any bound on memory."""
     hot_slots: tuple[int, ...]
     """The slots that overload any node on their own, hottest first."""
-    bound: MemoryBound | None = None
 
     @property
     def slots(self) -> list[int]:
@@ -118,25 +109,20 @@ def plan_by_load(
     scaled = select_participants(slots, weights or {}, use_empty)
     nodes = list(scaled)
     before = {node: float(sum(costs[slot] for slot in slots[node])) for node in nodes}
-    bound = None
-    if max_bytes is not None:
-        if sizes is None:
-            raise ValueError("max_bytes needs the sizes of the slots")
-        bound = MemoryBound(max_bytes, sizes, {node: sum(sizes[slot] for slot in slots[node]) for node in nodes})
     prices = [1.0] * len(costs) if sizes is None else [size + SLOT_PRICE_BYTES for size in sizes]
     owned = [slots[node] for node in nodes]
-    if bound:
-        problem = PackingProblem(owned, prices, costs, list(scaled.values()), bound.sizes, bound.max_bytes)
-    else:
+    if max_bytes is None:
         problem = PackingProblem(owned, prices, costs, list(scaled.values()))
-    start = problem.homes
-    is_overfull = bound is not None and max(bound.before.values()) > bound.max_bytes
-    if is_overfull:
-        start = _meet_bound(problem)
+    elif sizes is None:
+        raise ValueError("max_bytes needs the sizes of the slots")
+    else:
+        problem = PackingProblem(owned, prices, costs, list(scaled.values()), sizes, max_bytes)
+    is_overfull = any(sum(problem.sizes[slot] for slot in own) > problem.max_bytes for own in owned)
+    start = _meet_bound(problem) if is_overfull else problem.homes
     best, best_placement = find_best_placement(problem, start)
     too_hot = problem.mean_load * max(scaled.values()) * (1 + threshold / 100)
     hot_slots = sorted((slot for node in nodes for slot in slots[node] if costs[slot] > too_hot), key=lambda s: -costs[s])
-    plan = LoadPlan((), before, before, scaled, best, tuple(hot_slots), bound)
+    plan = LoadPlan((), before, before, scaled, best, tuple(hot_slots))
     if plan.compute_excess(before) <= threshold and not is_overfull:
         return plan
     limit = best * (1 + max(PRECISION, _AIM * threshold / 100))
@@ -176,38 +162,20 @@ def _meet_bound(problem: PackingProblem) -> Placement:
 def truncate_plan(plan: LoadPlan, costs: Sequence[float], max_slots: int) -> LoadPlan:
     """Return `plan` cut down to at most `max_slots` slots, keeping the slots with the highest `costs`.
 
-    If the plan must be cut, a slot is also skipped if its target would exceed the plan's bound on memory. So is one whose
-    target would become as busy as the busiest node is now, unless its source needs the memory.
+    If the plan must be cut, a slot is also skipped if its target would become as busy as the busiest node is now.
     """
     pending = [(slot, move.source, move.target) for move in plan.moves for slot in move.slots]
     if len(pending) <= max_slots:
         return plan
     pending.sort(key=lambda transfer: (-costs[transfer[0]], transfer[0]))
-    bound = plan.bound or MemoryBound(math.inf, [0.0] * len(costs), dict.fromkeys(plan.before, 0.0))
-    loads, held = dict(plan.before), dict(bound.before)
+    loads = dict(plan.before)
     ceiling = max(load / plan.weights[node] for node, load in loads.items())
-    incoming = dict.fromkeys(loads, 0.0)
-    for slot, _, target in pending:
-        incoming[target] += bound.sizes[slot]
     chosen: list[_Transfer] = []
-    while len(chosen) < max_slots:
-        skipped = []
-        for slot, source, target in pending:
-            cost, size = costs[slot], bound.sizes[slot]
-            needs_memory = held[source] + incoming[source] > bound.max_bytes
-            is_useful = needs_memory or (loads[target] + cost) / plan.weights[target] < ceiling
-            if len(chosen) < max_slots and is_useful and held[target] + size <= bound.max_bytes:
-                loads[source] -= cost
-                loads[target] += cost
-                held[source] -= size
-                held[target] += size
-                incoming[target] -= size
-                chosen.append((slot, source, target))
-            else:
-                skipped.append((slot, source, target))
-        if len(skipped) == len(pending):
-            break
-        pending = skipped  # The chosen slots may have made room for these.
+    for slot, source, target in pending:
+        if len(chosen) < max_slots and (loads[target] + costs[slot]) / plan.weights[target] < ceiling:
+            loads[source] -= costs[slot]
+            loads[target] += costs[slot]
+            chosen.append((slot, source, target))
     return _with_transfers(plan, chosen, costs)
 
 

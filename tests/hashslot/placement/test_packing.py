@@ -9,7 +9,7 @@ import pytest
 
 from hashslot.gossip.messages import SLOT_COUNT
 from hashslot.placement.load_history import LoadHistory
-from hashslot.placement.load_plan import SLOT_PRICE_BYTES, plan_by_load, truncate_plan
+from hashslot.placement.load_plan import SLOT_PRICE_BYTES, plan_by_load
 from hashslot.placement.moves import MoveError
 from tests.hashslot.placement.model import apply_moves
 
@@ -189,15 +189,3 @@ def test_node_above_the_bound_is_relieved_although_the_load_is_even(cost):
 def test_impossible_bound_is_refused_with_its_cause_and_the_lowest_that_works(sizes, max_bytes, message):
     with pytest.raises(MoveError, match=message):
         plan_by_load({"a": [0, 1, 2], "b": [3, 4, 5]}, [1, 1, 0] * 2, sizes=sizes, max_bytes=max_bytes)
-
-
-def test_truncated_plans_keep_the_bound_and_end_in_balance():
-    costs, sizes = create_opposed_slots(Random(1))
-    slots, max_bytes = split_evenly(6), 1.05 * sum(sizes) / 6
-    for _ in range(8):
-        plan = truncate_plan(plan_by_load(slots, costs, sizes=sizes, max_bytes=max_bytes), costs, 300)
-        before, slots = sum_by_node(slots, sizes), apply_moves(slots, list(plan.moves))
-        assert len(plan.slots) <= 300
-        assert all(held <= max(max_bytes, before[node]) for node, held in sum_by_node(slots, sizes).items())
-    assert max(sum_by_node(slots, sizes).values()) <= max_bytes
-    assert max(plan.after.values()) <= 1.05 * sum(costs) / 6
