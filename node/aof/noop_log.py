@@ -5,16 +5,17 @@ have deleted the key, and `undo` must know. No-ops stay out of the replication s
 runs them, and no offset, fsync or commit waits for them. Each `RoleRecord` of a primary names a file for them instead.
 
 A no-op is written before its reply, and before any later write reaches the AOF. A reader that opens the AOF first therefore
-misses none.
+misses none. The native engine queues the records of many requests, and calls `flush` before it sends replies, appends to the
+AOF or runs other Python code.
 """
 
 import os
 import struct
-import zlib
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
+from zlib import crc32
 
 import msgspec
 from msgspec import Struct
@@ -29,6 +30,7 @@ from hashslot.node.state.context import Context
 
 _HEADER = struct.Struct("<QI")
 """The size and the CRC-32 of the record that follows."""
+_pack_header = _HEADER.pack
 _REMEMBERED_KEYS_MAX = 10_000
 _HANDS_OUT = {"smove": False, "renamenx": False, "xclaim": True, "xautoclaim": True, "json.arrpop": True}
 """Whether a command hands out what it takes, if the flags of its first key do not show that."""
@@ -61,23 +63,26 @@ class NoopLog:
     Attributes:
         is_open: Whether no-ops are recorded.
         written: A count that grows by the bytes that the files get.
+        queued: The records that `flush` has yet to write. It is always the same list.
     """
 
     def __init__(self, replication: Replication, context: Context) -> None:
         self._replication, self._context = replication, context
         self.is_open, self.written = False, 0
+        self.queued: list[bytes] = []
         self._path, self._descriptor = Path(), -1
         self._unsynced: list[Path] = []
         self._requests: list[tuple[int, list[bytes]]] = []
         """The no-ops of the running request or transaction."""
         self._first_key, self._fingerprint = b"", 0
-        self._moment = 0, 0
+        self._second = self._offset = 0
         """The second and the offset for which `_last` holds."""
         self._last: dict[bytes, tuple[int, int, bool]] = {}
         """By first key: the fingerprint, the time and `is_repeat` of the last record."""
 
     def switch_file(self, path: Path | None) -> None:
         """Record in a new file at `path` from now on, or with None nowhere."""
+        self.flush()
         if self.is_open:
             self.is_open = False
             with suppress(OSError):
@@ -93,7 +98,7 @@ class NoopLog:
         """Note that `args` has changed nothing, after `index` commands of its transaction. Return whether `end` is due."""
         if not self.is_open or not (first_key := _find_written_key(command, args)) or self._context.client.is_primary:
             return False
-        request = list(map(bytes, args))
+        request = [arg if type(arg) is bytes else bytes(arg) for arg in args]
         if not self._requests:
             self._first_key, self._fingerprint = request[first_key], 0
         self._requests.append((index, request))
@@ -101,8 +106,14 @@ class NoopLog:
         self._fingerprint = hash((self._fingerprint, *compared))
         return True
 
-    def end(self, has_writes: bool = False, pending_bytes: int = 0) -> None:
-        """Write the no-ops of the request or transaction that has ended, before it is propagated if it `has_writes`.
+    def end(self, has_writes: bool = False) -> None:
+        """Write the no-ops of the request or transaction that has ended, before it is propagated if it `has_writes`."""
+        if self._requests:
+            self.queue(has_writes, 0)
+            self.flush()
+
+    def queue(self, has_writes: bool, pending_bytes: int) -> None:
+        """Do the work of `end`, but leave the writing to `flush`.
 
         The native engine has `pending_bytes` of earlier commands, which the replication offset does not count yet.
         """
@@ -114,13 +125,13 @@ class NoopLog:
         self._requests = []
         if self.is_open and (has_writes or self._admit(record)):
             payload = _encode(record)
-            self._write(_HEADER.pack(len(payload), zlib.crc32(payload)) + payload)
+            self.queued.append(_pack_header(len(payload), crc32(payload)) + payload)
 
     def _admit(self, record: NoopRecord) -> bool:
         """Return whether `record` is to be written. Between two writes, a client that polls gets two records a second."""
-        moment = record.time_ms // 1000, record.offset
-        if moment != self._moment or len(self._last) >= _REMEMBERED_KEYS_MAX:
-            self._moment = moment
+        second, offset = record.time_ms // 1000, record.offset
+        if second != self._second or offset != self._offset or len(self._last) >= _REMEMBERED_KEYS_MAX:
+            self._second, self._offset = second, offset
             self._last.clear()
         last = self._last.get(self._first_key)
         if last is not None and last[0] == self._fingerprint:
@@ -135,15 +146,19 @@ class NoopLog:
         paths, self._unsynced = self._unsynced, []
         return paths
 
-    def _write(self, data: bytes) -> None:
-        """Append `data`. If that fails, delete the file, so that no reader takes it for complete."""
-        self.written += len(data)
-        if not self._unsynced or self._unsynced[-1] is not self._path:
-            self._unsynced.append(self._path)
+    def flush(self) -> None:
+        """Append the queued records. If that fails, delete the file, so that no reader takes it for complete."""
+        if not self.queued:
+            return
         try:
+            if not self._unsynced or self._unsynced[-1] is not self._path:
+                self._unsynced.append(self._path)
+            data = b"".join(self.queued)
+            self.written += len(data)
             is_written = os.write(self._descriptor, data) == len(data)
-        except OSError:
+        except (OSError, MemoryError):  # fmt: skip
             is_written = False
+        self.queued.clear()
         if is_written:
             return
         log.warning("%s cannot be written. Until the next AOF rewrite, `undo` lacks the no-ops.", self._path)
@@ -158,6 +173,8 @@ def _find_written_key(command: Command, args: Args) -> int:
         return 0
     if command.key_index > 0 and command.name != "bitfield":
         return command.key_index
+    if command.key_slice is not None:  # As for DEL. The search below would double the cost of its record.
+        return int(command.key_slice.start)
     return next((index for index, flags in find_keys_and_flags(command, args) if not flags.startswith("RO")), 0)
 
 
@@ -182,7 +199,7 @@ class NoopReader:
             file.seek(self._position)
             while self._position + _HEADER.size <= file_size:
                 size, checksum = _HEADER.unpack(file.read(_HEADER.size))
-                if not 0 < size <= file_size or zlib.crc32(payload := file.read(size)) != checksum:
+                if not 0 < size <= file_size or crc32(payload := file.read(size)) != checksum:
                     return
                 yield _decode(payload)
                 self._position += _HEADER.size + size

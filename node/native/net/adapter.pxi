@@ -220,8 +220,8 @@ cdef class HandlerAdapter:
         return 0
 
     cdef int end_noops(self) except -1:
-        """Write the no-ops of the request or transaction that has ended, which is about to be propagated."""
-        self.noops.end(self.engine.atomic_count > 0, self.engine.stream.size)
+        """Queue the no-ops of the request or transaction that has ended, which is about to be propagated."""
+        self.noops.queue(self.engine.atomic_count > 0, self.engine.stream.size)
         return 0
 
     cdef inline bint needs_replica_check(self, const Request *r, list args) except -1:
@@ -334,7 +334,7 @@ cdef bint has_zero_byte(const Request *r) noexcept:
 
 
 cdef void end_noops(Engine *engine) noexcept:
-    """Write the no-ops of a transaction or script. See `EngineHooks`."""
+    """Queue the no-ops of a transaction or script. See `EngineHooks`."""
     (<Dispatcher>engine.dispatcher).adapter.end_noops()
 
 

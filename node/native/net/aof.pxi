@@ -40,6 +40,7 @@ cdef class DirectAof:
         cdef int64_t offset = self.replication.offset
         if self.replication.recorder is None:
             return True
+        service.write_noops()
         cdef DirectAppendFields direct = writer.direct
         if direct is None:
             return self.enter_python(self.replication.recorder.record, (data[:size],))

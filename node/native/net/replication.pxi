@@ -78,9 +78,10 @@ cdef class ReplicationFeed:
         return self.replication.offset + link.stream_end if link.stream_end else link.client.write_offset
 
     cdef int flush_to_python(self, Engine *engine) except -1:
-        """Pass the pending commands to `Replication`."""
+        """Write the queued no-ops, and pass the pending commands to `Replication`."""
         cdef NativeTransport link
         cdef int64_t start_offset
+        self.service.write_noops()
         if not engine.stream.size:
             return 0
         data = PyBytes_FromStringAndSize(engine.stream.data, engine.stream.size)

@@ -38,6 +38,7 @@ cdef class NativeService:
         self.node, self.loop, self.guard, self.send_stream, self.clock = node, loop, guard, send_stream, clock
         self.context, self.flags, self.expiry, self.observers = node.context, node.flags, node.expiry, node.observers
         self.changed_clients = node.census.changed
+        self.noops, self.queued_noops = node.aof.roles.noops, node.aof.roles.noops.queued
         self.recent_requests = node.recent_requests if node.config.enable_rehearse_command else None
         self.served, self.readable = memoryview(served), memoryview(readable)
         self.engine.served = <const unsigned char *>PyByteArray_AS_STRING(served)
@@ -228,6 +229,12 @@ cdef class NativeService:
             self.lease_end_ticks = ticks_now() + <uint64_t>(min(left_ns, LEASE_MAX_NS) / self.counters.ns_per_tick)
         return 0
 
+    cdef int write_noops(self) except -1:
+        """Write the queued no-ops. That must precede their replies, and any later write to the AOF."""
+        if self.queued_noops:
+            self.noops.flush()
+        return 0
+
     cdef int flush_to_python(self, bint with_counters=True) except -1:
         """Pass the pending writes, messages, counters and invalidations to Python. Call this before Python code runs."""
         copy_borrowed_values()
@@ -285,6 +292,7 @@ cdef class NativeService:
     cdef int send_pending_links(self) except -1:
         """Send or hold the output of the pending links. Output that this causes is pending afterwards."""
         cdef list links = self.pending_links
+        self.write_noops()
         self.pending_links = [] if self.spare_links is None else self.spare_links
         self.spare_links = None
         self.sender.send_or_hold(links)

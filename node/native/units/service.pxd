@@ -102,6 +102,8 @@ cdef class NativeService:
     cdef ExpiryFields expiry
     cdef LeaseGuardFields guard  # None outside cluster mode
     cdef object node, observers, recent_requests, loop, send_stream
+    cdef object noops
+    cdef list queued_noops  # `NoopLog.queued`
     cdef dict changed_clients  # `ClientCensus.changed`
     cdef object output_types  # those of node/protocol/output_labels.py
     cdef object database  # the database that `engine` points to; None if it must be selected again
@@ -157,6 +159,7 @@ cdef class NativeService:
     cdef inline int64_t read_guard_clock(self) noexcept
     cdef int64_t read_monotonic_ms(self) except -1
     cdef int update_lease(self, int64_t until_ns) except -1
+    cdef int write_noops(self) except -1
     cdef int flush_to_python(self, bint with_counters=*) except -1
     cdef bint must_flush_counters(self) noexcept
     cdef bint end_iteration(self, bint may_continue=*) except -1
