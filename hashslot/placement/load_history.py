@@ -132,15 +132,32 @@ class LoadHistory:
             mean = sum(values) / count
             costs.append(mean)
             noise.append((math.hypot(*values) ** 2 / count - mean**2) / (count - 1) if mean else 0.0)
-        for owned in self._slots.values():
-            by_size: defaultdict[int, list[int]] = defaultdict(list)
-            for slot in owned:
-                if costs[slot] < small:
-                    by_size[math.ceil(sizes[slot]).bit_length() if sizes else 0].append(slot)
-            for similar in by_size.values():
-                _shrink_to_mean(similar, costs, noise)
+        _shrink_small_slots(self._slots, costs, noise, sizes, small)
         total = sum(costs) or 1.0
         return [cost / total for cost in costs]
+
+
+def shrink_counts(counts: Sequence[float], slots: SlotsByNode, sizes: Sequence[float]) -> list[float]:
+    """Return each slot's expected requests, from its `counts` in one log, whose variance is taken to equal the count.
+
+    A plan from the counts themselves would move the small slots that happened to get a few requests.
+    """
+    costs = list(counts)
+    _shrink_small_slots(slots, costs, counts, sizes, _SMALL_SLOT * sum(counts) / len(slots))
+    return costs
+
+
+def _shrink_small_slots(
+    slots: SlotsByNode, costs: list[float], noise: Sequence[float], sizes: Sequence[float] | None, small: float
+) -> None:
+    """Move the `costs` below `small`, in place, towards those of the slots of the same node that have similar `sizes`."""
+    for owned in slots.values():
+        by_size: defaultdict[int, list[int]] = defaultdict(list)
+        for slot in owned:
+            if costs[slot] < small:
+                by_size[math.ceil(sizes[slot]).bit_length() if sizes else 0].append(slot)
+        for similar in by_size.values():
+            _shrink_to_mean(similar, costs, noise)
 
 
 def _shrink_to_mean(slots: Sequence[int], costs: list[float], noise: Sequence[float]) -> None:

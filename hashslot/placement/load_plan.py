@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
+from hashslot.formats.quantities import format_bytes
 from hashslot.gossip.ids import NodeId
 from hashslot.placement.moves import Move, MoveError, SlotsByNode
 from hashslot.placement.packing import (
@@ -100,8 +101,8 @@ def plan_by_load(
         weights: A node's share of the load is proportional to its weight. See `select_participants`.
         threshold: Nothing moves unless the busiest node exceeds the best placement by more than this percentage, or a
             node exceeds `max_bytes`.
-        sizes: The bytes of each slot. The price of moving a slot is its bytes plus `SLOT_PRICE_BYTES`. Without `sizes`,
-            all slots have the same price.
+        sizes: The bytes of each slot. The price of moving a slot grows with its bytes and its load. Without `sizes`, all
+            slots have the same price.
         max_bytes: The most that any node may hold, whatever its weight. It needs `sizes`.
 
     Raises: MoveError if a weight is 0, no primary takes part, or no placement is found within `max_bytes`.
@@ -109,7 +110,7 @@ def plan_by_load(
     scaled = select_participants(slots, weights or {}, use_empty)
     nodes = list(scaled)
     before = {node: float(sum(costs[slot] for slot in slots[node])) for node in nodes}
-    prices = [1.0] * len(costs) if sizes is None else [size + SLOT_PRICE_BYTES for size in sizes]
+    prices = [1.0] * len(costs) if sizes is None else _compute_prices(costs, sizes)
     owned = [slots[node] for node in nodes]
     if max_bytes is None:
         problem = PackingProblem(owned, prices, costs, list(scaled.values()))
@@ -131,6 +132,16 @@ def plan_by_load(
     return _with_transfers(plan, transfers, costs)
 
 
+def _compute_prices(costs: Sequence[float], sizes: Sequence[float]) -> list[float]:
+    """Return the price of moving each slot, in bytes.
+
+    A move pauses and redirects the slot's requests, so moving a part of the load costs as much as moving that part of the
+    data. Otherwise it would be cheapest to move the hottest slots, which are often small, and make room for them.
+    """
+    bytes_per_load = sum(sizes) / (sum(costs) or 1)
+    return [SLOT_PRICE_BYTES + size + bytes_per_load * cost for cost, size in zip(costs, sizes, strict=True)]
+
+
 def _meet_bound(problem: PackingProblem) -> Placement:
     """Return a placement within the problem's `max_bytes`, whatever its load.
 
@@ -150,11 +161,11 @@ def _meet_bound(problem: PackingProblem) -> Placement:
     if is_conceivable:
         cause, remedy = "the slots are too large to be divided that evenly", "add a primary"
     elif sizes[largest] > max_bytes:
-        cause, remedy = f"slot {largest} alone holds {sizes[largest]:,.0f} bytes", "spread its keys over more hash tags"
+        cause, remedy = f"slot {largest} alone holds {format_bytes(sizes[largest])}", "spread its keys over more hash tags"
     else:
-        cause, remedy = f"the {count} primaries hold {by_bytes.mean_load * count:,.0f} bytes in total", "add primaries"
+        cause, remedy = f"the {count} primaries hold {format_bytes(by_bytes.mean_load * count)} in total", "add primaries"
     raise MoveError(
-        f"cannot keep every primary within {max_bytes:,.0f} bytes, because {cause}: "
+        f"cannot keep every primary within {format_bytes(max_bytes)}, because {cause}: "
         f"allow at least {math.ceil(lowest):,} bytes, or {remedy}"
     )
 

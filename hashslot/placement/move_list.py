@@ -47,16 +47,17 @@ class MovedSlot:
 
 @dataclass(slots=True)
 class MoveList:
-    """The `slots` that move, the busiest first, their total `keys` and `memory`, and the `commands` that move them.
+    """The `slots` that move, the busiest and largest first, with their total `keys` and `memory`, and the `commands`.
 
-    `atomic_s` and `key_by_key_s` are the estimated durations with the two methods of migration.
+    `atomic_s` and `key_by_key_s` are the estimated durations with the two methods of migration. They are None if the
+    sources do not have all keys, so that the slots' sizes are too low.
     """
 
     slots: list[MovedSlot]
     keys: int
     memory: int
-    atomic_s: float
-    key_by_key_s: float
+    atomic_s: float | None
+    key_by_key_s: float | None
     commands: list[str]
 
 
@@ -69,9 +70,13 @@ def list_moved_slots(loads: SlotLoads, metric: str, moves: Sequence[Move], comma
         for move in moves
         for slot in move.slots
     ]
-    slots.sort(key=lambda moved: (-moved.share, moved.slot))
+    total_bytes = sum(sizes) or 1
+    slots.sort(key=lambda moved: (-moved.share - moved.memory / total_bytes, moved.slot))
     numbers = [moved.slot for moved in slots]
     key_count, size = round(loads.sum_slots(KEYS, numbers)), round(loads.sum_slots(MEMORY, numbers))
+    has_all_keys = (bool(loads.slots) or loads.has_load(MEMORY)) and not loads.is_partial(KEYS)
+    if not has_all_keys:
+        return MoveList(slots, key_count, size, None, None, list(commands))
     atomic_s, key_by_key_s = (
         round(speed.estimate_duration_s(len(moves), len(slots), key_count, size), 2)
         for speed in (ATOMIC_SPEED, KEY_BY_KEY_SPEED)
@@ -87,7 +92,9 @@ def format_busiest_slots(moved: MoveList, metric: str) -> Iterator[str]:
     rows = [[str(each.slot), each.source, each.target, *_format_totals([each])] for each in shown]
     if others:
         rows.append([f"{len(others):,} more", "", "", *_format_totals(others)])
-    if not moved.memory:
+    if moved.atomic_s is None:
+        del headings[-2:]
+    elif not moved.memory:
         headings.pop()
     right = [heading for heading in headings if heading not in ("from", "to")]
     yield from format_table(headings, [row[: len(headings)] for row in rows], right=right).splitlines()
@@ -104,6 +111,9 @@ def _format_totals(slots: Sequence[MovedSlot]) -> list[str]:
 
 def describe_effort(moved: MoveList) -> str:
     """Return a sentence with the totals of the `moved` slots, and the time that moving them takes."""
+    if moved.atomic_s is None or moved.key_by_key_s is None:
+        slots = format_count(len(moved.slots), "slot")
+        return f"The size and the duration of moving {slots} are unknown without a backup or the running cluster."
     size = f" and {format_bytes(moved.memory)}" if moved.memory else ""
     return (
         f"Moving {format_count(len(moved.slots), 'slot')} with {format_count(moved.keys, 'key')}{size} takes "

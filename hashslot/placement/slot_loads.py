@@ -12,6 +12,7 @@ from msgspec import Struct
 from hashslot.formats.quantities import format_seconds
 from hashslot.gossip.ids import NodeId
 from hashslot.gossip.messages import SLOT_COUNT
+from hashslot.placement.load_history import shrink_counts
 from hashslot.placement.load_plan import DEFAULT_THRESHOLD, LoadPlan, plan_by_load
 from hashslot.placement.moves import MoveError, SlotsByNode
 
@@ -76,6 +77,10 @@ class SlotLoads(Struct, frozen=True):
         """Return whether the source has missed a large part of `metric`."""
         return any(spot.is_partial and metric in spot.metrics for spot in self.blind_spots)
 
+    def is_idle(self, metric: str) -> bool:
+        """Return whether the counter `metric` was sampled, but showed too little load."""
+        return bool(self.period_s) and metric not in self.costs and not self.is_partial(metric)
+
     def get_costs(self, metric: str) -> Sequence[float]:
         """Return each slot's value of `metric`, which is 0 if the source does not have it."""
         return self.costs.get(metric, _NO_COSTS)
@@ -83,7 +88,10 @@ class SlotLoads(Struct, frozen=True):
     def explain_missing(self, metric: str) -> str:
         """Return why `metric` is unknown or partial, with the remedy if the source has given one."""
         spots = sorted((spot for spot in self.blind_spots if metric in spot.metrics), key=lambda spot: not spot.is_partial)
-        return spots[0].text if spots else f"the source does not show the {METRIC_NOUNS.get(metric, metric)}"
+        if spots:
+            return spots[0].text
+        remedy = "Sample a running cluster, or give a log" if metric in COUNTERS else "Give a running cluster or a backup"
+        return f"the source does not show the {METRIC_NOUNS.get(metric, metric)}. {remedy}"
 
     def sum_slots(self, metric: str, slots: Sequence[int]) -> float:
         """Return the total of `metric` in `slots`."""
@@ -123,9 +131,12 @@ class SlotLoads(Struct, frozen=True):
         knows_sizes = self.has_load(MEMORY) and not self.is_partial(MEMORY)
         if max_bytes is not None and not knows_sizes:
             raise MoveError("a limit on memory needs the memory of all slots: give a running cluster or a backup")
+        costs = self.get_costs(metric)
+        if metric == REQUESTS and knows_sizes and all(cost.is_integer() for cost in costs):  # They come from a log.
+            costs = shrink_counts(costs, slots, self.costs[MEMORY])
         return plan_by_load(
             slots,
-            self.get_costs(metric),
+            costs,
             weights,
             threshold=threshold,
             use_empty=use_empty,

@@ -12,6 +12,7 @@ Other modules are imported on first use, because `hashslot --help` imports this 
 
 import os
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import TYPE_CHECKING
 
 from hashslot.plan.options import DEFAULT_MONITOR_S, DEFAULT_SHARDS, PlanError
@@ -55,14 +56,19 @@ def run(
     from hashslot.plan.refusals import read_target
     from hashslot.plan.reports.hidden_keys import hide_key_names
 
+    tags = [tags] if isinstance(tags, str) else list(tags)
+    open_source = partial(
+        WorkloadSource,
+        connect_options=connect_options,
+        monitor_s=monitor_s,
+        on_progress=on_progress,
+        needs_all_keys=bool(tags) or max_bytes is not None,
+    )
     try:
         report = analyze_sources(
-            [
-                WorkloadSource(name, connect_options=connect_options, monitor_s=monitor_s, on_progress=on_progress)
-                for name in map(expand_port, sources)
-            ],
+            [open_source(name) for name in map(expand_port, sources)],
             [shards] if isinstance(shards, int) else list(shards),
-            [tags] if isinstance(tags, str) else list(tags),
+            tags,
             [accept] if isinstance(accept, str) else list(accept),
             read_target(target) if target else None,
             max_bytes,

@@ -64,7 +64,8 @@ class ShardLayouts:
     def _balance(self, slots: SlotsByNode) -> BalancedLayout:
         """Return the load of the shards in `slots` after balancing, which starts from the cluster if there is one."""
         loads, metric, names = self._loads, self._metric, list(slots)
-        before, problem = loads.slots or slots, ""
+        before = loads.slots or slots
+        problem = ""
         try:
             moves = plan_even_load(loads, metric, before, names, self._max_bytes)
         except MoveError as error:

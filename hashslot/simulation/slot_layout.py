@@ -39,6 +39,7 @@ class SlotLayout:
         source: The address or URL of any node, a file that `save` has written, or a source of `hashslot plan`.
         log: A log to take the requests from, in place of those of `source`.
         sample: How long to measure the requests and the CPU time of a running cluster, in seconds unless it has a unit.
+        all_keys: Measure up to a million keys on each node, and not only a sample. Use it with `limit_memory`.
 
     Attributes:
         is_cluster: Whether the source names the slots' owners. Otherwise one node, "standalone", has all slots.
@@ -54,12 +55,14 @@ class SlotLayout:
         print(max(layout.shares.values()), layout.commands)
     """
 
-    def __init__(self, source: str | Path, *, log: str | Path = "", sample: float | str = DEFAULT_MONITOR_S) -> None:
+    def __init__(
+        self, source: str | Path, *, log: str | Path = "", sample: float | str = DEFAULT_MONITOR_S, all_keys: bool = False
+    ) -> None:
         """Read the slots and their loads from the file or the running server that `source` names."""
         from hashslot.plan.reading.slot_statistics import STANDALONE
         from hashslot.simulation.slot_sources import choose_default_metric, read_slot_loads
 
-        self._loads = read_slot_loads(str(source), str(log), _parse_sample_s(sample))
+        self._loads = read_slot_loads(str(source), str(log), _parse_sample_s(sample), needs_all_keys=all_keys)
         self._max_bytes: int | None = None
         self._slots: SlotsByNode = self._loads.slots or {STANDALONE: range(SLOT_COUNT)}
         self._moves: Sequence[Move] = ()
@@ -193,7 +196,7 @@ class SlotLayout:
         try:
             moves = plan_even_load(self._loads, self.metric, before, names, self._max_bytes)
         except MoveError as error:
-            raise ScenarioError(f"Cannot balance: {error}.") from None
+            raise ScenarioError(f"{str(error)[:1].upper()}{str(error)[1:]}.") from None
         return self._apply(moves, before, names, by_load=True)
 
     def _apply(self, moves: Sequence[Move], before: SlotsByNode, names: Sequence[NodeId], *, by_load: bool) -> SlotLayout:

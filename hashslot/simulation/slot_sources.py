@@ -4,9 +4,11 @@ import sys
 from pathlib import Path
 
 from hashslot.admin.balancing.load_sampler import sample_load
-from hashslot.admin.balancing.stored_data import measure_stored_data
+from hashslot.admin.balancing.stored_data import ALL_KEYS, measure_stored_data
 from hashslot.admin.remote.connection import AdminError
+from hashslot.admin.remote.memory_usage import SAMPLE_KEYS
 from hashslot.admin.remote.remote_cluster import RemoteCluster
+from hashslot.client.replies import AUTH_HINT
 from hashslot.formats.output_file import write_output_file
 from hashslot.formats.sentences import end_sentence
 from hashslot.placement.slot_loads import (
@@ -27,7 +29,7 @@ from hashslot.simulation.keys import KeySource, convert_plan_errors, read_worklo
 from hashslot.simulation.values import ScenarioError, format_name, normalize_name, resolve_name
 
 
-def read_slot_loads(source: str, log: str = "", sample_s: float = 0) -> SlotLoads:
+def read_slot_loads(source: str, log: str = "", sample_s: float = 0, *, needs_all_keys: bool = False) -> SlotLoads:
     """Return the loads of the file or the server `source`, with the requests in the file `log` if one is given.
 
     Without a log, a cluster's counters are sampled for `sample_s`. A standalone server has none, and is monitored.
@@ -37,11 +39,14 @@ def read_slot_loads(source: str, log: str = "", sample_s: float = 0) -> SlotLoad
     logged = _sum_source(KeySource(log)) if log else None
     if logged is not None and not logged.has_load(REQUESTS):
         raise ScenarioError(f"{log} has no requests. Record a log with `hashslot cli monitor > FILE`.")
-    loads = _sum_source(KeySource(source)) if Path(source).exists() else _measure_server(source, 0 if log else sample_s)
+    if Path(source).exists():
+        loads = _sum_source(KeySource(source))
+    else:
+        loads = _measure_server(source, 0 if log else sample_s, ALL_KEYS if needs_all_keys else SAMPLE_KEYS)
     return loads if logged is None else loads.with_counters(logged)
 
 
-def _measure_server(entry: str, sample_s: float) -> SlotLoads:
+def _measure_server(entry: str, sample_s: float, sample_keys: int) -> SlotLoads:
     """Measure the server at `entry`: HOST:PORT, or a `redis://` or `rediss://` URL with credentials."""
     with convert_plan_errors():
         host, access = parse_server_address(entry, get_default_connect_options())
@@ -56,9 +61,10 @@ def _measure_server(entry: str, sample_s: float) -> SlotLoads:
         with RemoteCluster(host, access) as cluster:
             # The counters come first, because measuring the keys would count as load.
             counters = sample_load(cluster, sample_s, announce)[0] if sample_s else SlotLoads()
-            return measure_stored_data(cluster).loads.with_counters(counters)
+            return measure_stored_data(cluster, sample_keys).loads.with_counters(counters)
     except AdminError as error:
-        raise ScenarioError(str(error)) from None
+        hint = "write redis://:PASSWORD@HOST:PORT, or set HASHSLOT_AUTH"  # `simulate` has no option -a.
+        raise ScenarioError(str(error).replace(AUTH_HINT, hint)) from None
 
 
 def _sum_source(source: KeySource) -> SlotLoads:

@@ -29,13 +29,15 @@ from hashslot.placement.load_history import MIN_RATE, LoadHistory, cap_spikes
 from hashslot.placement.moves import SlotsByNode
 from hashslot.placement.slot_loads import BYTES, COUNTERS, CPU, KEYS, REQUESTS, BlindSpot, SlotLoads
 
-TOO_LITTLE_LOAD = "there was too little load to measure. Take the sample while the application is busy"
+_TOO_LITTLE_LOAD = "there was too little load to measure. Take the sample while the application is busy"
 _INTERVALS = 5
 """A period is divided into this many samples, whose differences show the noise."""
 _SCRIPT_COMMANDS = ("eval", "evalsha", "fcall", "eval_ro", "evalsha_ro", "fcall_ro")
 _TRANSACTION_COMMANDS = ("multi", "exec")
 _DIVIDED_BY_BYTES = BlindSpot(
-    (REQUESTS,), "a node's requests are divided among its slots by their bytes, so slots with large writes are overrated"
+    (REQUESTS,),
+    "a node's requests are divided among its slots by their bytes, which overrates slots with long requests, such as large "
+    "writes and scripts. A MONITOR log counts them exactly",
 )
 _UNCHARGED_SCRIPTS = BlindSpot(
     COUNTERS, "a few scripts ran. Redis and Valkey count their commands as requests, and may charge them to no slot"
@@ -213,7 +215,7 @@ def _combine_samples(samples: Sequence[SlotLoads], slots: SlotsByNode) -> tuple[
     for metric in filter(samples[0].costs.__contains__, COUNTERS):
         total = sum(sum(sample.costs[metric]) for sample in samples)
         if total < MIN_RATE * period_s:
-            blind_spots.insert(0, BlindSpot((metric,), TOO_LITTLE_LOAD))
+            blind_spots.insert(0, BlindSpot((metric,), _TOO_LITTLE_LOAD))
             continue
         history = histories[metric] = LoadHistory(len(samples))
         for sample in samples:

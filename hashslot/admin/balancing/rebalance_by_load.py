@@ -8,11 +8,13 @@ from msgspec.structs import replace
 
 from hashslot.admin.balancing.balancer import BalanceEvent, Balancer
 from hashslot.admin.balancing.hot_slots import explain_hot_slot
-from hashslot.admin.balancing.load_sampler import TOO_LITTLE_LOAD, require_complete_costs, sample_load
-from hashslot.admin.balancing.stored_data import measure_stored_data
+from hashslot.admin.balancing.load_sampler import require_complete_costs, sample_load
+from hashslot.admin.balancing.stored_data import ALL_KEYS, measure_stored_data
 from hashslot.admin.moves import resharding
 from hashslot.admin.moves.resharding import MoveResult
 from hashslot.admin.moves.slot_mover import MoveOptions
+from hashslot.admin.remote.connection import AdminError
+from hashslot.admin.remote.memory_usage import SAMPLE_KEYS
 from hashslot.admin.remote.remote_cluster import RemoteCluster
 from hashslot.admin.reporter import Reporter
 from hashslot.client.options import ConnectOptions
@@ -84,10 +86,14 @@ def _balance_once(
     """Measure the load, report it with the plan, and move the slots if `reporter` confirms."""
     resharding.require_healthy(cluster)
     counters, history = _sample_counters(cluster, by, sample_s, reporter)
-    if TOO_LITTLE_LOAD in counters.list_blind_spots(by):
+    if counters.is_idle(by):
+        if max_bytes is not None:
+            raise AdminError("there is too little load to balance. To apply --max-memory all the same, use --by memory")
         reporter.report("There is too little load to balance.")
         return MoveResult()
-    loads = measure_stored_data(cluster).loads.with_counters(counters)
+    if max_bytes is not None:
+        reporter.report("Measuring the keys of each slot ...")
+    loads = measure_stored_data(cluster, SAMPLE_KEYS if max_bytes is None else ALL_KEYS).loads.with_counters(counters)
     costs = require_complete_costs(loads, by)
     if not any(costs):
         reporter.report("The cluster has no keys.")
@@ -137,6 +143,8 @@ def _report_plan(cluster: RemoteCluster, loads: SlotLoads, plan: LoadPlan, by: s
     """Report each node's `loads` before and after `plan`, the slots that are too hot, and those that move."""
     reporter.report_loads(cluster.observed, loads, plan, by)
     reporter.report(*(f"Note: {end_sentence(text)}" for text in loads.list_blind_spots(by, MEMORY)))
+    if empty := [cluster.observed.display_name(node) for node in cluster.observed.slots if node not in plan.weights]:
+        reporter.report(f"Note: without --use-empty-primaries, no slots go to {', '.join(empty)}.")
     excess = plan.compute_excess(plan.before)
     outcome = f", and {plan.compute_excess(plan.after):.1f}% afterwards" if plan.moves else ""
     reporter.report(f"By {METRIC_NOUNS[by]}, the busiest node is {excess:.1f}% above the best possible placement{outcome}.")

@@ -1,7 +1,8 @@
 """Measure the keys and the memory of each slot of a running cluster. Performs I/O.
 
 Only Redis, from 8.6 on, can count a slot's memory. Elsewhere it is estimated from a sample of each slot's keys. A sample
-misses or overrates a rare large key, so it is enlarged until its total fits the memory that the node reports.
+misses or overrates a rare large key, so it is enlarged until no single key matters, and its total fits the memory that the
+node reports.
 """
 
 from collections.abc import Sequence
@@ -22,6 +23,10 @@ _GROWTH = 5
 _MAX_SAMPLE_KEYS = 1_000_000
 """A node's sample stops growing at this size, which takes a few seconds to measure."""
 _MIN_PART_OF_DATASET = 0.8
+_MAX_PART_OF_ONE_KEY = 0.02
+"""The unmeasured keys for which one measured key stands may make up this part of a node's estimate."""
+ALL_KEYS = 1 << 62
+"""As the size of a sample: every key, up to `_MAX_SAMPLE_KEYS` on a node."""
 
 
 class StoredData(Struct, frozen=True):
@@ -73,7 +78,7 @@ def measure_stored_data(cluster: RemoteCluster, sample_keys: int = SAMPLE_KEYS, 
             connection, counts = cluster.connection_to(node), {slot: int(key_counts[slot]) for slot in owned}
             if not any(counts.values()):
                 continue
-            own = sample_slot_keys(connection, counts, part) if is_counted else _sample_until_fit(connection, counts, part)
+            own = _take_sample(connection, counts, part, must_fit=not is_counted)
             samples += own
             if not is_counted and not _fits_node(connection, own):
                 text = f"a sample of the keys on {connection.host} does not explain its memory. A backup has all sizes"
@@ -97,21 +102,26 @@ def _count_measured(samples: Sequence[SlotSample]) -> int:
     return sum(len(sample.sizes) for sample in samples)
 
 
-def _sample_until_fit(connection: AdminConnection, key_counts: dict[int, int], part: float) -> list[SlotSample]:
-    """Measure that `part` of the keys in each slot of `key_counts`, or more if those do not explain the node's memory."""
-    samples = sample_slot_keys(connection, key_counts, part)
+def _take_sample(
+    connection: AdminConnection, key_counts: dict[int, int], part: float, *, must_fit: bool
+) -> list[SlotSample]:
+    """Measure that `part` of the keys in each slot of `key_counts`, or more if the sample `must_fit` the node's memory."""
     total = sum(key_counts.values())
     max_part = min(1.0, _MAX_SAMPLE_KEYS / total)
-    while part < max_part and not _fits_node(connection, samples):
-        part = min(max_part, _GROWTH * max(part, (_count_measured(samples) + 1) / total))
-        samples = sample_slot_keys(connection, key_counts, part)
+    samples = sample_slot_keys(connection, key_counts, min(part, max_part))
+    while must_fit and part < max_part and not _fits_node(connection, samples):
+        part = _GROWTH * max(part, (_count_measured(samples) + 1) / total)
+        samples = sample_slot_keys(connection, key_counts, min(part, max_part))
     return samples
 
 
 def _fits_node(connection: AdminConnection, samples: Sequence[SlotSample]) -> bool:
-    """Return whether `samples` have all keys of a node, or give a total that its INFO memory makes plausible."""
+    """Return whether `samples` have all keys of a node, or a total that rests on many keys and fits its INFO memory."""
     if all(sample.is_complete for sample in samples):
         return True
-    fields = parse_info_fields(connection.execute("INFO", "memory"))
     estimate = sum(sample.estimated_bytes for sample in samples)
+    extrapolated = (max(each.sizes.values()) * (each.count / len(each.sizes) - 1) for each in samples if each.sizes)
+    if max(extrapolated, default=0) > _MAX_PART_OF_ONE_KEY * estimate:
+        return False
+    fields = parse_info_fields(connection.execute("INFO", "memory"))
     return _MIN_PART_OF_DATASET * int(fields["used_memory_dataset"]) <= estimate <= int(fields["used_memory"])

@@ -15,7 +15,7 @@ from typing import IO
 
 from msgspec.structs import replace
 
-from hashslot.admin.balancing.stored_data import measure_stored_data
+from hashslot.admin.balancing.stored_data import ALL_KEYS, measure_stored_data
 from hashslot.admin.remote.connection import AdminConnection, AdminError, ErrorReply, open_connection, resolve_address
 from hashslot.admin.remote.databases import parse_keyspace
 from hashslot.admin.remote.memory_usage import measure_keys
@@ -58,11 +58,17 @@ def is_cluster_node(host: HostPort, options: ConnectOptions) -> bool:
 
 
 def read_server(
-    host: HostPort, options: ConnectOptions, monitor_s: float, on_progress: Callable[[float | None], None]
+    host: HostPort,
+    options: ConnectOptions,
+    monitor_s: float,
+    on_progress: Callable[[float | None], None],
+    *,
+    needs_all_keys: bool,
 ) -> Iterator[SourceRecord]:
     """Yield the requests that the server at `host`, or the primaries of its cluster, serve in `monitor_s`, then the keys.
 
-    The longer `monitor_s` is, the more keys are measured. The last records have the totals of the others.
+    The longer `monitor_s` is, the more keys are measured. With `needs_all_keys`, all those of a cluster are, up to a limit.
+    The last records have the totals of the others.
 
     Raises: PlanError if a server does not answer, or refuses MONITOR.
     """
@@ -79,11 +85,14 @@ def read_server(
                 log.seek(0)
                 yield from parse_monitor_log(split_lines(iter(partial(log.read, BLOCK_BYTES), b"")), [])
         yield SlotLoads(period_s=monitor_s)
-        measure = _sample_cluster if is_cluster else _scan_keys
+        limit_s = max(monitor_s, _MIN_SCAN_S)
+        sample_keys = ALL_KEYS if needs_all_keys else round(_SAMPLED_KEYS_PER_S * limit_s)
         try:
-            yield from measure(host, options, max(monitor_s, _MIN_SCAN_S))
+            yield from _sample_cluster(host, options, sample_keys) if is_cluster else _scan_keys(host, options, limit_s)
         except ErrorReply as error:
-            yield SlotLoads(blind_spots=(BlindSpot(DATA_METRICS, f"the keys were not measured, because {error}", True),))
+            yield SlotLoads(
+                blind_spots=(BlindSpot(DATA_METRICS, f"the keys were not measured, because {error}", is_partial=True),)
+            )
     except AdminError as error:
         raise PlanError(str(error).removeprefix(f"{host}: ")) from None
 
@@ -128,10 +137,10 @@ def _record(host: HostPort, options: ConnectOptions, log: IO[bytes], stop: Event
         raise AdminError(f"{host}: MONITOR failed: {error}") from None
 
 
-def _sample_cluster(host: HostPort, options: ConnectOptions, limit_s: float) -> Iterator[StoredKey | SlotLoads]:
-    """Yield as many keys of each slot as can be measured in about `limit_s`, and then the totals of the others."""
+def _sample_cluster(host: HostPort, options: ConnectOptions, sample_keys: int) -> Iterator[StoredKey | SlotLoads]:
+    """Yield a sample of about `sample_keys` keys from all slots, and then the totals of the others."""
     with RemoteCluster(host, options) as cluster:
-        data = measure_stored_data(cluster, round(_SAMPLED_KEYS_PER_S * limit_s), needs_names=True)
+        data = measure_stored_data(cluster, sample_keys, needs_names=True)
     unnamed = {metric: list(row) for metric, row in data.loads.costs.items()}
     for sample in data.samples:
         unnamed[KEYS][sample.slot] -= len(sample.sizes)

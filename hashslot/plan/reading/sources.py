@@ -75,8 +75,11 @@ class WorkloadSource:
         connect_options: ConnectOptions | None = None,
         monitor_s: float = DEFAULT_MONITOR_S,
         on_progress: ProgressCallback | None = None,
+        needs_all_keys: bool = False,
     ) -> None:
         """Prepare to read `name`. A running server is monitored for `monitor_s`, with the login in `connect_options`.
+
+        Unless the caller `needs_all_keys`, only a sample of a large cluster's keys is measured.
 
         Raises: PlanError if it is neither a file nor a valid address.
         """
@@ -84,6 +87,7 @@ class WorkloadSource:
         self.format = ""
         self.notes: list[str] = []
         self._monitor_s, self._on_progress = monitor_s, on_progress
+        self._needs_all_keys = needs_all_keys
         self._server = None
         if is_server_address(self.name):
             self._server = parse_server_address(self.name, connect_options or get_default_connect_options())
@@ -105,7 +109,9 @@ class WorkloadSource:
         try:
             if self._server is not None:
                 self.format = "running server"
-                yield from read_server(*self._server, self._monitor_s, self._report_progress)
+                yield from read_server(
+                    *self._server, self._monitor_s, self._report_progress, needs_all_keys=self._needs_all_keys
+                )
             elif Path(self.name, MANIFEST_NAME).exists():
                 yield from self._read_backup()
             elif Path(self.name).is_dir() or self.name.endswith(".manifest"):

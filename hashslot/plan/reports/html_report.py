@@ -223,7 +223,7 @@ def _format_limits(report: PlanReport) -> Iterator[str]:
         yield from _format_spots(report, f"Busiest hash tags{about}", "hash tag", report.hot_tags)
     about = " (estimated)" if "large_tags" in report.estimated else ""
     yield from _format_spots(report, f"Largest hash tags{about}", "hash tag", report.large_tags)
-    yield from _format_spots(report, "Largest keys", "key", report.large_keys)
+    yield from _format_spots(report, f"Largest keys{about}", "key", report.large_keys)
 
 
 def _format_moves(report: PlanReport) -> Iterator[str]:

@@ -54,7 +54,8 @@ def explain_tables(report: PlanReport) -> Iterator[str]:
     start = "with even slot ranges" if report.current is None else "before"
     yield f"The ratios compare {metric}, {start} and after balancing. Totals are the most on one shard."
     if report.current is not None:
-        yield "The first row is the cluster as it is. In the others, all shards have the same number of slots."
+        first = "has the cluster's present slots" if report.tags else "is the cluster as it is"
+        yield f"The first row {first}. In the others, all shards have the same number of slots."
     shards_by_problem: dict[str, list[str]] = {}
     for label, layout in label_layouts(report).items():
         if layout.balanced.problem:
@@ -78,8 +79,8 @@ def format_moves(report: PlanReport, layout: ShardLayout) -> Iterator[str]:
         return
     if report.current is None:
         yield f"This assumes even slot ranges on {format_count(layout.shards, 'shard')}. Add HOST:PORT for the real ones."
-    if not report.memory:
-        yield "Only the keys in these sources are counted. Add a backup for the size of the slots."
+    else:
+        yield f"This balances the present {layout.shards} primaries."
     yield from format_busiest_slots(moves, report.metric)
     yield describe_effort(moves)
     yield from moves.commands

@@ -158,7 +158,7 @@ def format_limits(report: PlanReport) -> Iterator[str]:
         yield from _format_spots(f"Busiest tags{about}", report.hot_tags, describe_share)
     about = " (estimated)" if "large_tags" in report.estimated else ""
     yield from _format_spots(f"Largest tags{about}", report.large_tags, describe_size)
-    yield from _format_spots("Largest keys", report.large_keys, describe_size)
+    yield from _format_spots(f"Largest keys{about}", report.large_keys, describe_size)
     yield from (f"  {sentence}" for sentence in wording.describe_limits(report))
 
 

@@ -32,6 +32,10 @@ _BLIND_SPOTS_BY_FORMAT = {
     RDB_FILE: _SIZES_OF_HASHSLOT,
     BACKUP: _SIZES_OF_HASHSLOT,
 }
+_SAME_CLUSTER = "an earlier source has the keys of the same cluster, which would count twice. Give only one of them."
+_MAX_REPEATED_SHARE = 0.01
+_MEASURING_COMMAND = "memory|usage"
+"""Tools send it for every key, as hashslot's own do. That is not the application's load."""
 _WORKING_SAMPLED_FROM = 2000
 _WORKING_SAMPLE_STEP = 17
 _RECORDS_PER_TRIM = 128
@@ -94,7 +98,9 @@ class WorkloadTotals:
         """The named keys of each slot that are known to exist, unlike those of a request."""
         self._untagged_slots = bytearray(SLOT_COUNT)
         """1 for each slot that has a stored key under its present name."""
-        self._has_requests_from_file = False
+        self._repeated_keys = 0
+        """The stored keys that already had a size."""
+        self._has_keys_twice = self._has_requests_from_file = False
         self._working_count = 0
 
     @property
@@ -118,6 +124,7 @@ class WorkloadTotals:
         Raises: PlanError if it cannot be read or understood.
         """
         checked, requests = self.checked, self.requests
+        stored, repeated = sum(self._stored_keys), self._repeated_keys
         try:
             self.add_records(source.read(), source.name)
         except PlanError as error:
@@ -126,6 +133,10 @@ class WorkloadTotals:
             self.coverage.formats.add(source.format)
         if not source.is_server and self.requests > requests:
             self._has_requests_from_file = True
+        fewer_keys = min(stored, sum(self._stored_keys) - stored)
+        self._has_keys_twice |= self._repeated_keys - repeated > _MAX_REPEATED_SHARE * fewer_keys > 0
+        if self._has_keys_twice and self._owners:
+            raise source.locate_error(PlanError(_SAME_CLUSTER))
         if source.format in _BLIND_SPOTS_BY_FORMAT:
             self._blind_spots.append(_BLIND_SPOTS_BY_FORMAT[source.format])
 
@@ -152,7 +163,9 @@ class WorkloadTotals:
                 if isinstance(item, TracedRequest) and item.size and self._sized_keys.add(item.key):
                     usage.memory += item.size
             elif isinstance(item, StoredKey):
-                self.keys.usage[item.key].memory += item.memory
+                usage = self.keys.usage[item.key]
+                self._repeated_keys += bool(usage.memory)
+                usage.memory += item.memory
                 self._stored_keys[self.find_slot(item.key)] += 1
                 self._untagged_slots[key_slot(item.key)] = 1
                 if item.database and not self.accepted.accept(DATABASE, "", [item.key]):
@@ -171,6 +184,8 @@ class WorkloadTotals:
         request, keys = operation.request, operation.keys
         if request.client == SCRIPT_CLIENT:
             self.coverage.orphaned_commands += 1
+            return
+        if operation.name == _MEASURING_COMMAND:
             return
         if self.target is not None:
             self._check_target(self.target, operation, source)
@@ -235,8 +250,7 @@ class WorkloadTotals:
         for metric, costs in loads.costs.items():
             self.unnamed[metric] = _add_lists(self.unnamed[metric], costs) if metric in self.unnamed else list(costs)
         if self._owners and loads.slots:
-            text = "several sources describe a cluster. Their keys are added up, and the last one gives the slots' owners"
-            self._blind_spots.append(BlindSpot(DATA_METRICS, text))
+            raise PlanError("an earlier source describes a cluster too. Give only one of them.")
         self._owners = loads.slots or self._owners
         self._blind_spots += loads.blind_spots
         self.duration_s = max(self.duration_s, loads.period_s)
@@ -245,6 +259,8 @@ class WorkloadTotals:
         """Return the load of each slot in all sources. `named` has the totals of the table of keys."""
         if self._owners:  # All stored keys are known then, and a request may name one that does not exist.
             named = named | {KEYS: list(map(float, self._stored_keys))}
+        if any(named[REQUESTS]):  # A log replaces saved counters, which are estimates and cover another period.
+            self.unnamed = create_slot_totals() | {metric: self.unnamed[metric] for metric in DATA_METRICS}
         totals = self.unnamed | {metric: _add_lists(costs, self.unnamed[metric]) for metric, costs in named.items()}
         costs = {metric: costs for metric, costs in totals.items() if any(costs)}
         return SlotLoads(costs, self._owners, self.duration_s, (*self._blind_spots, *self._list_blind_spots(named)))
@@ -252,7 +268,8 @@ class WorkloadTotals:
     def _list_blind_spots(self, named: SlotTotals) -> Iterator[BlindSpot]:
         """Yield what the sources miss when they are taken together. `named` has the totals of the table of keys."""
         if self.tags.rules and any(self.unnamed[KEYS]):
-            yield BlindSpot(DATA_METRICS, "the tags apply only to the keys that were measured. A backup has all keys")
+            text = "the tags apply only to the keys that were measured. A backup, in place of this source, has all keys"
+            yield BlindSpot(DATA_METRICS, text, is_partial=True)
         requests = self._sum_untagged_requests() if self.tags.rules else named[REQUESTS]
         if not self._owners and (missing := find_missing_slots(self._untagged_slots, requests)):
             text = f"no stored key is in {format_slots(missing)}, so the files hold only some shards of a cluster"

@@ -30,12 +30,16 @@ HERE = True
 PLANS = ("as it is", "rebalance", "even load", "new node", "new node with even load")
 RESIZE_PLANS = ("rebalance", "even load")
 DEFAULT_SHARDS = (3, 5, 8)
+SOURCE_PARAMETERS = ("of", "by", "save", "log", "sample", "max_memory")
 
 
-@lru_cache(maxsize=4)
-def _read_layout(of: str, log: str, sample: str) -> SlotLayout:
-    """Return the cluster or file `of`, with the requests in `log` or in a `sample` of that duration."""
-    return SlotLayout(of, log=log, sample=sample)
+_measure = lru_cache(maxsize=4)(SlotLayout)
+
+
+def _read_layout(of: str, by: str, save: str, log: str, sample: str, max_memory: str) -> SlotLayout:
+    """Return the cluster or file `of`, measured as far as the scenario's other parameters need it."""
+    needs_counters = bool(save) or by not in ("keys", "memory")
+    return _measure(of, log=log, sample=sample if needs_counters else 0, all_keys=bool(max_memory))
 
 
 def select_parameters(values: dict[str, list[Any]], given: set[str]) -> None:
@@ -45,10 +49,10 @@ def select_parameters(values: dict[str, list[Any]], given: set[str]) -> None:
     names the slots' owners, `shards` becomes `DEFAULT_SHARDS`. Otherwise `shards` is removed unless the user has set it. If
     there are shard counts, `plan` defaults to `RESIZE_PLANS`.
     """
-    _read_layout.cache_clear()
+    _measure.cache_clear()
     if "shards" not in given:
         del values["shards"]
-        layouts = starmap(_read_layout, product(values["of"], values["log"], values["sample"]))
+        layouts = starmap(_read_layout, product(*(values[name] for name in SOURCE_PARAMETERS)))
         if "plan" not in given and not any(layout.is_cluster for layout in layouts):
             values["shards"] = list(DEFAULT_SHARDS)
     if "shards" in values and "plan" not in given:
@@ -72,7 +76,7 @@ def scenario(
     fullest, what moves, and the commands that carry out the plan.
     """
     _check_plan(plan, shards)
-    layout = _read_layout(of, log, sample)
+    layout = _read_layout(of, by, save, log, sample, max_memory)
     if save:
         layout.save(save)
     layout = layout.measure_by(by)

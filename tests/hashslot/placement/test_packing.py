@@ -30,8 +30,16 @@ def find_highest(slots, amounts, plan):
     return max(sum_by_node(apply_moves(slots, list(plan.moves)), amounts).values())
 
 
-def compute_price(moved, sizes):
-    return sum(sizes[slot] + SLOT_PRICE_BYTES for slot in moved) if sizes else len(moved)
+def list_prices(costs, sizes):
+    """Return each slot's price. With `sizes`, a part of the load costs as much as that part of all bytes."""
+    if not sizes:
+        return [1] * len(costs)
+    total_cost, total_size = sum(costs) or 1, sum(sizes)
+    return [SLOT_PRICE_BYTES + size + total_size * cost / total_cost for cost, size in zip(costs, sizes, strict=True)]
+
+
+def compute_price(moved, prices):
+    return sum(prices[slot] for slot in moved)
 
 
 def create_tenants(random, hot_share=0.18):
@@ -52,14 +60,14 @@ def create_opposed_slots(random):
     return costs, sizes
 
 
-def bound_price(slots, costs, sizes, limit):
+def bound_price(slots, costs, prices, limit):
     """Return a price that no plan can beat: that of relieving each node, if slots could be split and fitted anywhere."""
     price = 0
     for node, load in sum_by_node(slots, costs).items():
         excess = load - limit
         loaded = [slot for slot in slots[node] if costs[slot]]
-        for slot in sorted(loaded, key=lambda slot: compute_price([slot], sizes) / costs[slot]):
-            price += compute_price([slot], sizes) * min(1, max(0, excess) / costs[slot])
+        for slot in sorted(loaded, key=lambda slot: prices[slot] / costs[slot]):
+            price += prices[slot] * min(1, max(0, excess) / costs[slot])
             excess -= costs[slot]
     return price
 
@@ -78,12 +86,12 @@ def test_small_plans_are_as_good_as_an_exhaustive_search(seed, mode):
     costs = sizes if mode == "memory" else costs
     sizes = None if mode == "slots" else sizes
     mean_weight = sum(weights.values()) / len(names)
-    outcomes = []
+    outcomes, prices = [], list_prices(costs, sizes)
     for owners in itertools.product(names, repeat=count):
         placed = {node: [slot for slot, owner in enumerate(owners) if owner == node] for node in names}
         if max_bytes is None or max(sum_by_node(placed, sizes).values()) <= max_bytes:
             busiest = max(load * mean_weight / weights[node] for node, load in sum_by_node(placed, costs).items())
-            outcomes.append((busiest, compute_price([slot for slot in range(count) if owners[slot] != homes[slot]], sizes)))
+            outcomes.append((busiest, compute_price([slot for slot in range(count) if owners[slot] != homes[slot]], prices)))
     options = {"threshold": 0, "sizes": sizes, "max_bytes": max_bytes}
     if not outcomes:
         with pytest.raises(MoveError, match="allow at least"):
@@ -92,7 +100,9 @@ def test_small_plans_are_as_good_as_an_exhaustive_search(seed, mode):
     plan = plan_by_load(slots, costs, weights, **options)
     assert plan.best == pytest.approx(min(outcomes)[0], rel=0.00501)
     assert plan.compute_excess(plan.after) <= 0.501
-    assert compute_price(plan.slots, sizes) == min(price for load, price in outcomes if load <= plan.best * 1.005001)
+    assert compute_price(plan.slots, prices) == pytest.approx(
+        min(price for load, price in outcomes if load <= plan.best * 1.005001)
+    )
     assert max_bytes is None or find_highest(slots, sizes, plan) <= max_bytes
     assert not plan_by_load(apply_moves(slots, list(plan.moves)), costs, weights, sizes=sizes, max_bytes=max_bytes).moves
 
@@ -136,7 +146,8 @@ def test_hot_slot_stays_and_only_its_occupied_neighbours_leave(seed, requests):
         neighbours = [slot for slot in slots["n3"] if sizes[slot] and slot != HOT]
         assert HOT not in plan.slots and ARCHIVE not in plan.slots
         assert all(sizes[slot] for slot in plan.slots)
-        assert compute_price(plan.slots, sizes) <= 1.1 * compute_price(neighbours, sizes)
+        prices = list_prices(estimates, sizes)
+        assert compute_price(plan.slots, prices) <= 1.1 * compute_price(neighbours, prices)
 
 
 @pytest.mark.parametrize("node_count", [3, 6, 12])
@@ -145,11 +156,11 @@ def test_price_for_tenants_is_near_a_lower_bound(seed, node_count):
     costs, sizes = create_tenants(Random(seed), hot_share=0.02)
     costs = [min(cost, 0.02) * (2 if slot < 4000 else 1) for slot, cost in enumerate(costs)]
     slots = split_evenly(node_count)
-    for prices in (None, sizes):
-        plan = plan_by_load(slots, costs, sizes=prices)
+    for known_sizes in (None, sizes):
+        plan, prices = plan_by_load(slots, costs, sizes=known_sizes), list_prices(costs, known_sizes)
         assert plan.best == pytest.approx(sum(costs) / node_count)
         assert 0 < compute_price(plan.slots, prices) <= 1.15 * bound_price(slots, costs, prices, 1.02 * plan.best)
-        assert not plan_by_load(apply_moves(slots, list(plan.moves)), costs, sizes=prices).moves
+        assert not plan_by_load(apply_moves(slots, list(plan.moves)), costs, sizes=known_sizes).moves
 
 
 @pytest.mark.parametrize("node_count", [6, 100])
@@ -181,8 +192,8 @@ def test_node_above_the_bound_is_relieved_although_the_load_is_even(cost):
 @pytest.mark.parametrize(
     ("sizes", "max_bytes", "message"),
     [
-        ([40, 40, 0, 40, 40, 0], 70, "the 2 primaries hold 160 bytes in total: allow at least 80 bytes, or add primaries"),
-        ([90, 10, 0, 10, 10, 0], 70, "slot 0 alone holds 90 bytes: allow at least 90 bytes, or spread its keys"),
+        ([40, 40, 0, 40, 40, 0], 70, "the 2 primaries hold 160 B in total: allow at least 80 bytes, or add primaries"),
+        ([90, 10, 0, 10, 10, 0], 70, "slot 0 alone holds 90 B: allow at least 90 bytes, or spread its keys"),
         ([40, 40, 0, 40, 0, 0], 70, "too large to be divided that evenly: allow at least 80 bytes"),
     ],
 )

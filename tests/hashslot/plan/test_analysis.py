@@ -288,3 +288,33 @@ def test_log_of_one_shard_is_named_as_partial_and_gives_no_moves(shard: int, tmp
         report = plan.run(log, shards=3, tags=tags)
         assert report.partial == ["requests", "bytes"] and not report.limits and report.layouts[0].balanced.moves is None
         assert "only some shards" in report.text() and "What should move?" not in report.text() + report.html()
+
+
+def write_statistics(directory: Path, slots: dict[str, list[list[int]]], **costs: dict[int, float]) -> Path:
+    path = directory / "saved.json"
+    path.write_text(json.dumps({"slots": slots, "costs": costs}))
+    return path
+
+
+def test_moves_from_a_short_log_carry_the_predicted_load_later(tmp_path: Path) -> None:
+    """All slots are equally busy, apart from one hot key, so a plan must not choose those that were lucky."""
+    random = Random(1)
+    log = write_log(tmp_path, *(f"GET k{random.randrange(10**6)}" for _ in range(6000)), *["GET hot"] * 900)
+    slots = {"a:1": [[0, 8191]], "b:1": [[8192, 16383]]}
+    saved = write_statistics(
+        tmp_path, slots, keys=dict.fromkeys(range(SLOT_COUNT), 60), memory=dict.fromkeys(range(SLOT_COUNT), 6000)
+    )
+    moves = plan.run(log, saved).current.balanced.moves
+    expected_share = len(moves.slots) / SLOT_COUNT * 6000 / 6900
+    assert sum(each.share for each in moves.slots) == pytest.approx(expected_share, rel=0.2) and expected_share > 0.03
+
+
+@pytest.mark.parametrize("slots", [{"a:1": [[0, 4]]}, {"a:1": [[0, 9]], "b:1": [[5, 9]]}])
+def test_saved_slot_needs_exactly_one_owner(slots: dict[str, list[list[int]]], tmp_path: Path) -> None:
+    with pytest.raises(plan.PlanError, match=r"slot 5 has [02] owners"):
+        plan.run(write_statistics(tmp_path, slots, keys={5: 1}))
+
+
+def test_measuring_of_keys_in_a_log_is_not_load(tmp_path: Path) -> None:
+    report = plan.run(write_log(tmp_path, "GET a", *(f"MEMORY USAGE k{number}" for number in range(50))))
+    assert report.requests == 1 and report.limits[0].share == 1

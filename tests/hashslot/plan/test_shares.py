@@ -3,11 +3,13 @@
 import re
 import shlex
 from collections import Counter
+from itertools import permutations
 from random import Random
 from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
+from redis.cluster import RedisCluster
 
 from hashslot import plan
 from hashslot.admin.balancing import load_sampler, stored_data
@@ -219,6 +221,20 @@ def test_rebalance_keeps_memory_within_the_limit_or_says_why_it_cannot(create_se
     assert max(service.serve().values()) < 0.38
 
 
+def test_limit_on_memory_is_not_ignored_on_an_idle_cluster(create_service):
+    service = create_service(6)
+    service.operations = []
+    assert "--by memory" in run("rebalance", service.entry, "--by", "requests", "--max-memory", "1kB", status=1).stderr
+
+
+def test_data_of_one_cluster_is_refused_from_a_second_source(create_service, tmp_path):
+    service = create_service(9)
+    run("backup", service.entry, tmp_path / "backup")
+    for sources in permutations([service.entry, tmp_path / "backup", tmp_path / "backup" / "shard-1.rdb"], 2):
+        with pytest.raises(plan.PlanError, match="Give only one"):
+            plan.run(*sources, monitor_s=0)
+
+
 def test_earlier_load_and_the_tools_own_queries_are_not_in_a_sample(create_service):
     service = create_service(7)
     service.serve()
@@ -269,6 +285,23 @@ def test_large_tenant_is_found_among_many_more_keys_than_are_sampled(kind, large
         for pipeline in pipelines.values():
             pipeline.execute()
         report = plan.run(cluster.servers[0].address, monitor_s=0)
+        tagged = plan.run(cluster.servers[0].address, monitor_s=0, tags="{t7:large:*}")
+    assert tagged.limits[0].share == pytest.approx(report.limits[0].share / large_keys, abs=0.05) and not tagged.estimated
     (limit,) = report.limits
     assert limit.slot == key_slot(b"t7") and limit.share > 0.8 and limit.cause.endswith("{t7}") and not report.partial
     assert report.memory == pytest.approx(23_000_000, rel=0.25) and report.distinct_keys == len(values)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_few_large_keys_among_small_ones_are_neither_missed_nor_multiplied(seed, tmp_path, monkeypatch):
+    monkeypatch.setattr(live, "_SAMPLED_KEYS_PER_S", 1500)
+    random = Random(seed)
+    large = {f"{{t{tag}}}:large": random.randbytes(4_000_000) for tag in random.sample(range(1000), 9)}
+    with (
+        ProcessCluster(tmp_path, ["hashslot"] * 3, formed_by="files") as cluster,
+        RedisCluster(*cluster.addresses[0]) as client,
+    ):
+        client.mset_nonatomic({f"{{t{number % 1000}}}:{number}": "v" for number in range(10_000)} | large)
+        report = plan.run(cluster.servers[0].address, monitor_s=0)
+    assert {key.name for key in report.large_keys[:9]} == set(large)
+    assert report.memory == pytest.approx(36_500_000, rel=0.03)

@@ -142,7 +142,7 @@ def test_what_if_queries_a_running_cluster_without_changing_it(tmp_path: Path) -
             assert client.execute_command("CLUSTER SLOTS") == before
     assert what_if.scenario(of=str(saved), plan="new node")["slots_moved"] == SLOT_COUNT // 4
     saved.write_text("[]")
-    what_if._read_layout.cache_clear()
+    what_if._measure.cache_clear()
     with pytest.raises(ScenarioError, match="has no slot statistics"):
         what_if.scenario(of=str(saved), plan="as it is")
 
