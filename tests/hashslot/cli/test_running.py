@@ -163,7 +163,8 @@ def test_simulated_shards_include_their_replicas():
 def test_simulated_shards_can_be_compared_with_different_numbers_of_replicas():
     output = run("simulate", "failover", "--shards", 3, "--replicas", "1,2")
     assert "shards=3" in output
-    assert [line.split()[0] for line in output.splitlines() if line[:1].isdigit() and "|" in line] == ["1", "2"]
+    main_table = output.partition("\n\n")[0]
+    assert [line.split()[0] for line in main_table.splitlines() if line[:1].isdigit() and "|" in line] == ["1", "2"]
 
 
 @pytest.mark.parametrize("text", ["rediss://u:{}@db:1", "of=redis://:{}@db", "requirepass={}", "--setting=masterauth {}"])
