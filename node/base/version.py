@@ -4,7 +4,7 @@ import re
 from functools import cache
 from typing import NamedTuple
 
-HASHSLOT_VERSION = "0.8.0"
+HASHSLOT_VERSION = "0.9.0"
 """The only statement of the version. The packages and the image's tag take it from this line."""
 
 REDIS_VERSION = "7.4.0"

@@ -25,7 +25,7 @@ _TARGETS = {
     "modules": (MODULE_ROWS.keys(), 4.0, 4.0),
 }
 """Each kind of row, with the targets for the geometric mean and for the worst ratio."""
-_SLOWEST_SHOWN = 30
+_SLOWEST_SHOWN = 8
 _RUN_MAX_S = 0.25
 _IDLE_INTERVAL_S, _IDLE_CPU_S = 0.005, 0.0002
 _SLOT_RANGES = ((0, 5460), (5461, 10922), (10923, 16383))

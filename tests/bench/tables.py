@@ -55,9 +55,10 @@ class ResultTable:
 
     def to_markdown(self) -> str:
         """Render the table as Markdown for the manual, which shows measurements without the project's targets."""
-        lines = [self.headings, ["---"] * self.text_columns + ["---:"] * (len(self.headings) - self.text_columns)]
-        lines += [[_format_for_markdown(cell) for cell in row] for row in self.rows]
-        body = "\n".join(f"| {' | '.join(line)} |" for line in lines)
+        rows = [self.headings, *([_format_for_markdown(cell) for cell in row] for row in self.rows)]
+        lines = [f"| {' | '.join(row)} |" for row in rows]
+        lines.insert(1, "|" + "---|" * self.text_columns + "---:|" * (len(self.headings) - self.text_columns))
+        body = "\n".join(lines)
         return f"**{self.title}**\n\n{body}\n" + (f"\n{self.note}\n" if self.note else "")
 
 

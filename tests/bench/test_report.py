@@ -98,4 +98,4 @@ def test_missing_end_marker_does_not_cost_the_text_up_to_the_next_one(page):
 def test_published_report_is_complete_and_of_this_release():
     release = HASHSLOT_VERSION.rpartition(".")[0]
     assert f"hashslot {release}." in report.split_page(REPORT, report.CAPTION)[1], "Run: python -m tests.bench report"
-    assert [name for name, section in SECTIONS.items() if "| --- |" not in report.split_page(section.page, name)[1]] == []
+    assert [name for name, section in SECTIONS.items() if "|---|" not in report.split_page(section.page, name)[1]] == []
