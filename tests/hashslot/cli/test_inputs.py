@@ -307,7 +307,7 @@ DIRECTORIES = {
     ),
 }
 OTHER_TEXT = re.compile(
-    r".*:(password|user|tags|names|figure)|cluster call:words|cluster reshard:ranges|plan:accept|verify:faults"
+    r".*:(password|user|tags|names|figure|max_bytes)|cluster call:words|cluster reshard:ranges|plan:accept|verify:faults"
     r"|cluster restore:(patterns|prefixes|until)|cluster (history|undo):(patterns|commands|arguments|since|until)"
     r"|cluster (?!check:).*:local_directory"  # All subcommands share the option of `check`.
     r"|up:bind|lab:page|cli:(host|socket_path|sni|name|stdin_tag|pattern|element_delimiter|reply_delimiter)"
