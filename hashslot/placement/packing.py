@@ -228,13 +228,13 @@ class _Packing:
         self._origins: Placement = {}
         """Where each evicted slot was before, to undo an attempt."""
         self._is_stuck = False
-        """Whether a slot has found no place. Evictions are then chosen to be easy to place, and no longer to be cheap."""
+        """Whether a slot has found no place. Evictions are then chosen for ease of placing, and not by price."""
         self._last_target = 0
         self._max_steps = min(_MAX_STEPS, _MAX_STEPS_PER_SLOT * len(start))
         self._steps = 0
 
     def give_up_places(self, slots: Iterable[int]) -> None:
-        """Let `relieve_nodes` place `slots` anew, whatever the price."""
+        """Let `relieve_nodes` place `slots` again, at any price."""
         self._evict(slots)
         self._is_stuck = True
 

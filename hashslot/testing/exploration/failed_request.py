@@ -4,7 +4,7 @@ The nodes close the connection on each arrival of the same request, and count th
 once the count has reached a limit.
 
 After the client has given up, the test often sends the same request itself to check the result, and that must succeed.
-The nodes cannot tell it from a retry, but this process can, by the call that sends it. Before such a call sends anything,
+To the nodes it looks like a retry, but this process knows which call sends it. Before such a call sends anything,
 `end` adds the whole limit to the count in the file, which ends the fault on all nodes at once.
 """
 

@@ -1,4 +1,4 @@
-"""What the lab reports on real nodes if the machine is fast enough. Its limits on time are lifted, so that any is."""
+"""The lab's reports on healthy real nodes. Its time limits are lifted, so that a slow machine passes too."""
 
 import asyncio
 import math

@@ -1,4 +1,4 @@
-"""The simulator tells lost writes from unreachable ones, and an outage that has ended from one that has not."""
+"""The simulator distinguishes lost from unreachable writes, and an outage that has ended from one that has not."""
 
 import json
 from random import Random
