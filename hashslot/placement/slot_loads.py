@@ -77,6 +77,10 @@ class SlotLoads(Struct, frozen=True):
         """Return whether the source has missed a large part of `metric`."""
         return any(spot.is_partial and metric in spot.metrics for spot in self.blind_spots)
 
+    def has_whole_load(self, metric: str) -> bool:
+        """Return whether `metric` is above 0 for some slot, and not partial."""
+        return self.has_load(metric) and not self.is_partial(metric)
+
     def is_idle(self, metric: str) -> bool:
         """Return whether the counter `metric` was sampled, but showed too little load."""
         return bool(self.period_s) and metric not in self.costs and not self.is_partial(metric)
@@ -128,7 +132,7 @@ class SlotLoads(Struct, frozen=True):
 
         Raises: MoveError if no plan is known to keep each node within `max_bytes`.
         """
-        knows_sizes = self.has_load(MEMORY) and not self.is_partial(MEMORY)
+        knows_sizes = self.has_whole_load(MEMORY)
         if max_bytes is not None and not knows_sizes:
             raise MoveError("a limit on memory needs the memory of all slots: give a running cluster or a backup")
         costs = self.get_costs(metric)

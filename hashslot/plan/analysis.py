@@ -123,7 +123,7 @@ def build_report(
         limits=[
             _find_limit(each, loads.costs[each], representatives, by_tag, tags, hot_keys)
             for each in dict.fromkeys((metric, "memory"))
-            if loads.has_load(each) and not loads.is_partial(each)
+            if loads.has_whole_load(each)
         ],
         blind_spots=loads.list_blind_spots(*METRICS),
         partial=list(filter(loads.is_partial, METRICS)),

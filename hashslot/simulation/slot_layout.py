@@ -83,7 +83,7 @@ class SlotLayout:
     @property
     def memory(self) -> dict[str, int]:
         """The bytes of each node's keys, by its name. It is empty unless the source has the memory of all slots."""
-        if not self._loads.has_load("memory") or self._loads.is_partial("memory"):
+        if not self._loads.has_whole_load("memory"):
             return {}
         return {node: round(self._loads.sum_slots("memory", owned)) for node, owned in self._slots.items()}
 

@@ -5,6 +5,7 @@ from html import escape
 
 from hashslot.formats.charts import draw_bar_chart
 from hashslot.formats.quantities import format_bytes, format_count
+from hashslot.placement.slot_loads import METRIC_NOUNS
 from hashslot.plan.problems import KINDS
 from hashslot.plan.reports import layout_tables, wording
 from hashslot.plan.reports.report import ClusterProblem, HotSpot, PlanReport, ShardLayout, ShardLoad, TagMatches, TagProposal
@@ -172,7 +173,7 @@ def _format_layouts(report: PlanReport) -> Iterator[str]:
     """Yield the HTML of the section "How many shards?": a chart and a table of all layouts, and the details of each."""
     labelled, metric = layout_tables.label_layouts(report), report.metric
     layouts = list(labelled.values())
-    label = f"% of all {wording.METRIC_NAMES[metric]}"
+    label = f"% of all {METRIC_NOUNS[metric]}"
     yield "<h2>How many shards?</h2>"
     yield from (f"<p>{escape(sentence)}</p>" for sentence in wording.describe_limits(report))
     bars = {
@@ -212,7 +213,7 @@ def _format_layout(report: PlanReport, layout: ShardLayout, label: str) -> Itera
             for node, shard in zip(layout.nodes, shards, strict=True)
         ]
         yield f"<h3>{name.capitalize()}</h3>"
-        yield _format_table(["shard", "slots", *(wording.METRIC_NAMES[each] for each in metrics)], rows)
+        yield _format_table(["shard", "slots", *(METRIC_NOUNS[each] for each in metrics)], rows)
 
 
 def _format_limits(report: PlanReport) -> Iterator[str]:

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from hashslot.formats.quantities import format_bytes, format_count
 from hashslot.formats.sentences import end_sentence
 from hashslot.placement.move_list import describe_effort, format_busiest_slots
+from hashslot.placement.slot_loads import METRIC_NOUNS
 from hashslot.plan.reports import wording
 from hashslot.plan.reports.report import PlanReport, ShardLayout
 
@@ -50,7 +51,7 @@ def build_tables(report: PlanReport) -> list[Columns]:
 
 def explain_tables(report: PlanReport) -> Iterator[str]:
     """Yield the sentences that explain the tables of `report`, and why any layout was not balanced."""
-    metric = wording.METRIC_NAMES[report.metric]
+    metric = METRIC_NOUNS[report.metric]
     start = "with even slot ranges" if report.current is None else "before"
     yield f"The ratios compare {metric}, {start} and after balancing. Totals are the most on one shard."
     if report.current is not None:

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from hashslot.formats.quantities import format_bytes, format_count, format_share
+from hashslot.placement.slot_loads import METRIC_NOUNS
 from hashslot.plan.problems import CROSS_SLOT, KINDS, SLOT_KINDS, SPLIT_BY_CLIENTS, TARGET_KINDS, UNAVAILABLE
 from hashslot.plan.records import EMPTY_KEY
 from hashslot.plan.reports.report import (
@@ -18,8 +19,8 @@ from hashslot.plan.reports.report import (
     TagProposal,
 )
 from hashslot.plan.tagging.candidates import PREFIX_ALL_KEYS
+from hashslot.plan.totals.key_table import METRICS
 
-METRIC_NAMES = {"requests": "requests", "bytes": "request bytes", "keys": "keys", "memory": "memory"}
 _SHARE_A_TAG = "Build the keys of each {commands} from one hash tag, or split the request by slot."
 _FAR_LIMIT_SHARDS = 100
 _NOTABLE_SLOT_SHARE = 0.1
@@ -40,7 +41,7 @@ def format_request_share(report: PlanReport, requests: int) -> str:
 
 def list_known_metrics(report: PlanReport) -> list[str]:
     """Return the names of the load metrics that are nonzero for at least one shard in `report`."""
-    return [metric for metric in METRIC_NAMES if any(getattr(shard, metric) for shard in report.layouts[0].per_shard)]
+    return [metric for metric in METRICS if any(getattr(shard, metric) for shard in report.layouts[0].per_shard)]
 
 
 def group_by_kind(problems: Iterable[ClusterProblem]) -> dict[str, list[ClusterProblem]]:
@@ -146,7 +147,7 @@ def list_proposal_caveats(report: PlanReport, proposal: TagProposal) -> list[str
         return ["Keep the names that the keys have today. Only the tags that you gave separate them."]
     share = proposal.busiest_slot_share
     if share > _NOTABLE_SLOT_SHARE and all(share > limit.share for limit in report.limits[:1]):
-        return [f"One slot then has {format_share(share)} of the {METRIC_NAMES[report.metric]}, and cannot be split."]
+        return [f"One slot then has {format_share(share)} of the {METRIC_NOUNS[report.metric]}, and cannot be split."]
     return []
 
 
@@ -236,7 +237,7 @@ def describe_limits(report: PlanReport) -> list[str]:
 
 def _describe_limit(limit: ShardLimit) -> str:
     """Return a sentence that says how many shards are useful at most, because the busiest slot cannot be split."""
-    metric = METRIC_NAMES[limit.metric]
+    metric = METRIC_NOUNS[limit.metric]
     cause = f"the slot of {limit.cause}" if limit.cause else f"slot {limit.slot}"
     if limit.shards > _FAR_LIMIT_SHARDS:
         return f"No slot has over {format_share(limit.share)} of the {metric}: there is room for {limit.shards:,} shards."
