@@ -93,6 +93,8 @@ class WorkloadTotals:
         self.unnamed = create_slot_totals()
         """The totals of keys whose names are unknown."""
         self._owners: SlotsByNode = {}
+        self._saved = SlotLoads()
+        """The last totals of unnamed keys. Their counters, period and blind spots apply unless a log replaces them."""
         self._blind_spots: list[BlindSpot] = []
         self._stored_keys = [0] * SLOT_COUNT
         """The named keys of each slot that are known to exist, unlike those of a request."""
@@ -253,7 +255,10 @@ class WorkloadTotals:
             raise PlanError("an earlier source describes a cluster too. Give only one of them.")
         self._owners = loads.slots or self._owners
         self._blind_spots += loads.blind_spots
-        self.duration_s = max(self.duration_s, loads.period_s)
+        if loads.costs:
+            self._saved = loads
+        else:
+            self.duration_s = max(self.duration_s, loads.period_s)
 
     def build_loads(self, named: SlotTotals) -> SlotLoads:
         """Return the load of each slot in all sources. `named` has the totals of the table of keys."""
@@ -261,6 +266,10 @@ class WorkloadTotals:
             named = named | {KEYS: list(map(float, self._stored_keys))}
         if any(named[REQUESTS]):  # A log replaces saved counters, which are estimates and cover another period.
             self.unnamed = create_slot_totals() | {metric: self.unnamed[metric] for metric in DATA_METRICS}
+            outdated = [spot for spot in self._saved.blind_spots if set(spot.metrics) - set(DATA_METRICS)]
+            self._blind_spots = [spot for spot in self._blind_spots if spot not in outdated]
+        else:
+            self.duration_s = max(self.duration_s, self._saved.period_s)
         totals = self.unnamed | {metric: _add_lists(costs, self.unnamed[metric]) for metric, costs in named.items()}
         costs = {metric: costs for metric, costs in totals.items() if any(costs)}
         return SlotLoads(costs, self._owners, self.duration_s, (*self._blind_spots, *self._list_blind_spots(named)))

@@ -318,3 +318,12 @@ def test_saved_slot_needs_exactly_one_owner(slots: dict[str, list[list[int]]], t
 def test_measuring_of_keys_in_a_log_is_not_load(tmp_path: Path) -> None:
     report = plan.run(write_log(tmp_path, "GET a", *(f"MEMORY USAGE k{number}" for number in range(50))))
     assert report.requests == 1 and report.limits[0].share == 1
+
+
+def test_log_replaces_saved_counters_with_their_period_and_blind_spots(tmp_path: Path) -> None:
+    saved = write_statistics(tmp_path, {"a:1": [[0, 16383]]}, keys={5: 1})
+    missed = {"metrics": ["requests"], "text": "scripts were missed", "is_partial": True}
+    saved.write_text(json.dumps(json.loads(saved.read_text()) | {"period_s": 10, "blind_spots": [missed]}))
+    alone, with_log = plan.run(saved), plan.run(write_log(tmp_path, "GET a", "GET b", gap_s=2), saved)
+    assert (alone.duration_s, alone.partial) == (10, ["requests"])
+    assert (with_log.duration_s, with_log.partial, with_log.blind_spots) == (2, [], [])
