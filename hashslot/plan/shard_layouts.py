@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+from hashslot.gossip.ids import NodeId
 from hashslot.placement.move_list import format_commands, list_moved_slots
 from hashslot.placement.moves import Move, MoveError, SlotsByNode
 from hashslot.placement.slot_loads import MEMORY, METRIC_NOUNS, SlotLoads
@@ -67,12 +68,10 @@ class ShardLayouts:
         before = loads.slots or slots
         problem = ""
         try:
-            moves = plan_even_load(loads, metric, before, names, self._max_bytes)
+            moves = self._plan_moves(before, names)
         except MoveError as error:
             before, moves, problem = slots, [], str(error)
         after = apply_resize(before, moves, names)
-        if not problem and loads.is_partial(metric):
-            problem = f"the sources have only a part of the {METRIC_NOUNS[metric]}"
         commands = format_commands(moves, before, names, by_load=True)
         return BalancedLayout(
             busiest_to_mean=compute_busiest_to_mean(after, loads.get_costs(metric)),
@@ -81,6 +80,15 @@ class ShardLayouts:
             moves=None if problem else list_moved_slots(loads, metric, moves, commands),
             problem=problem,
         )
+
+    def _plan_moves(self, slots: SlotsByNode, names: Sequence[NodeId]) -> list[Move]:
+        """Return the moves after which the nodes in `names` share the load of `slots` evenly.
+
+        Raises: MoveError if the sources have only a part of the load, or a node would have too much data.
+        """
+        if self._loads.is_partial(self._metric):
+            raise MoveError(f"the sources have only a part of the {METRIC_NOUNS[self._metric]}")
+        return plan_even_load(self._loads, self._metric, slots, names, self._max_bytes)
 
     def _sum_slots(self, slots: Sequence[int]) -> ShardLoad:
         """Return the number of `slots`, and their total requests, bytes, keys and memory."""

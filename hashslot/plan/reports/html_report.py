@@ -201,7 +201,9 @@ def _format_layouts(report: PlanReport) -> Iterator[str]:
 
 def _format_layout(report: PlanReport, layout: ShardLayout, label: str) -> Iterator[str]:
     """Yield an HTML bar chart and tables of each shard's load in `layout`. `label` is the title of the load axis."""
-    placements = {_UNBALANCED: layout.per_shard, "balanced": layout.balanced.per_shard}
+    placements = {_UNBALANCED: layout.per_shard}
+    if not layout.balanced.problem:
+        placements["balanced"] = layout.balanced.per_shard
     if layout.shards <= _MAX_CHARTED_SHARDS:
         bars = {name: _list_shares(shards, report.metric) for name, shards in placements.items()}
         numbers = [str(index + 1) for index in range(layout.shards)]

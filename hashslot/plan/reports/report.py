@@ -106,7 +106,8 @@ class ShardLoad:
 class BalancedLayout:
     """The placement after balancing, and what has `moved` to get there from the cluster as it is, or from even ranges.
 
-    `moves` lists those slots. It is None if there is a `problem`, such as a limit on memory that cannot be met.
+    `moves` lists those slots. If there is a `problem`, such as a limit on memory that cannot be met, it is None, and the
+    placement is unchanged.
     """
 
     busiest_to_mean: float

@@ -288,6 +288,9 @@ def test_log_of_one_shard_is_named_as_partial_and_gives_no_moves(shard: int, tmp
         report = plan.run(log, shards=3, tags=tags)
         assert report.partial == ["requests", "bytes"] and not report.limits and report.layouts[0].balanced.moves is None
         assert "only some shards" in report.text() and "What should move?" not in report.text() + report.html()
+        (layout,) = report.layouts
+        assert layout.balanced.per_shard == layout.per_shard and not layout.balanced.moved.slots
+        assert "<h3>Balanced</h3>" not in report.html()
 
 
 def write_statistics(directory: Path, slots: dict[str, list[list[int]]], **costs: dict[int, float]) -> Path:
