@@ -99,7 +99,7 @@ install_project() {
 
 # Tests ----------------------------------------------------------------------------------------------------------------
 
-# Run the pytest command line $1. If every failure is a timeout of real processes (tests/support/retries.py), those files
+# Run the pytest command line $1. If every failure is a timeout of real processes (tests/support/determinism.py), those files
 # are retried once. A test that passes only on the retry is reported as flaky and must be fixed.
 run_tests() {
   local own files
