@@ -27,6 +27,8 @@ def prepare(mix: Mix, *, propagates: bool) -> ClientTransport:
         stage.node.replication.open_backlog()
     client = ClientTransport(stage)
     setup = [["FUNCTION", "LOAD", FUNCTIONS], *(["SCRIPT", "LOAD", script] for script in SCRIPTS.values())]
+    # Under valgrind, any command may take long enough for the slow log, whose instructions would then be counted.
+    setup.append(["CONFIG", "SET", "slowlog-log-slower-than", "1000000000"])
     setup += [line.split() for line in mix.setup()]
     chunks = [encode_request([arg.encode() for arg in args]) for args in setup]
     chunks += [encode_steps(mix, range(first, first + 50)) for first in range(0, USERS, 50)]

@@ -52,6 +52,8 @@ _NOISE_BYTES = 512
 """The periodic tasks alone change the memory by less."""
 _WARM_UP = 8
 _PIPELINED = 8
+_LOG_NOTHING_AS_SLOW = b"CONFIG SET slowlog-log-slower-than 1000000000\r\n"
+"""Commands are timed on the real clock. On a busy machine, the slow log would fill gradually, which looks like a leak."""
 
 _SETTINGS = {
     "save": "",
@@ -186,6 +188,8 @@ class Stage:
 
     def measure_leak(self, cycle: Cycle) -> int:
         """Return the bytes that each repetition of `cycle` leaks, or 0."""
+        for client in self._clients.keys() & {"other", "reader"}:
+            self.send(client, _LOG_NOTHING_AS_SLOW)
         self.send("main", b"".join(map(encode_request, cycle.setup)))
         self.advance(100)
         self._run_steps(cycle, records=True)
