@@ -395,7 +395,8 @@ def after_event(core: ClusterCore, now_ms: int) -> None:
         # This node has just received slots, or stopped being the only voter. Under a list, only answers give a lease.
         lease.granted_ms = max(lease.granted_ms, now_ms)
     lease.needed = needed
-    if now_ms > lease.handover_until_ms or not core.myself.owns_slots:
+    is_reset = not core.slotmap.assigned_count
+    if now_ms > lease.handover_until_ms or core.myself.is_replica or is_reset:
         lease.handover_until_ms = 0
     if not lease.revalidating_since_ms:
         return

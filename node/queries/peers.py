@@ -143,7 +143,8 @@ def check_patience(cluster: ClusterMachine, waited_ms: int, *, writes: bool = Fa
 
     Raises: CommandError (CLUSTERDOWN) if the cluster is down, or a failover would have ended by now.
     """
-    if not cluster.ok and (writes or not cluster.settings.allow_reads_when_down):
+    is_down = not cluster.ok and cluster.serves_until_ms != 0  # The winner of a manual failover lets its clients wait.
+    if is_down and (writes or not cluster.settings.allow_reads_when_down):
         raise CommandError(DOWN.text)
     if waited_ms > 2 * cluster.settings.node_timeout_ms + _PATIENCE_MARGIN_MS:
         raise CommandError("CLUSTERDOWN A shard does not answer on its client port, or a slot's migration is stuck")

@@ -245,6 +245,17 @@ def test_query_fails_if_the_cluster_is_down_or_a_slot_has_no_owner():
         query(cluster)
 
 
+def test_query_waits_while_its_coordinator_takes_over_in_a_manual_failover():
+    cluster = create_cluster()
+    machine = cluster.nodes[ME].node.cluster
+    reply = start_query(cluster.nodes[ME])
+    machine.ok, machine.lease.handover_until_ms = False, 10**15
+    cluster.advance(100)
+    assert not reply.ready
+    machine.ok, machine.lease.handover_until_ms = True, 0
+    assert cluster.finish(reply) == KEYS
+
+
 def test_query_fails_if_a_shard_runs_another_server():
     cluster = create_cluster()
     cluster.nodes[ME].node.cluster.members[B].verified_header = header(B, 2)

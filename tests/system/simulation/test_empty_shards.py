@@ -10,6 +10,7 @@ from hashslot.cluster.ownership.setslot import SlotAction
 from hashslot.cluster.slotmap import bits_to_slots
 from hashslot.cluster.synchronous import in_sync_set
 from hashslot.gossip.handover_status import Record
+from hashslot.simulation.network import NetworkFaults
 from tests.support.fakes.setslot import run_setslot
 from tests.system.simulation.fault_nodes import SLOTS
 from tests.system.simulation.fault_reshards import hand_over
@@ -97,6 +98,19 @@ def test_failover_without_slots_leaves_one_primary(is_synchronous: bool, mode: F
     shard.fail_over(successor, mode)
     shard.world.run_until(lambda: head.following[0] == sibling.following[0] == successor.id, TIMEOUT_MS)
     assert shard.write(shard.primary)
+
+
+@MODES
+def test_winner_without_slots_holds_clients_until_it_serves(is_synchronous: bool) -> None:
+    """It coordinates queries and redirects requests, which would get CLUSTERDOWN in a planned failover."""
+    shard, _, successor, _ = build_empty_shard(is_synchronous)
+    shard.world.set_network_faults(NetworkFaults(delay_ms=(5, 10)))
+    shard.fail_over(successor)
+    winner = successor.cluster
+    for _ in range(TIMEOUT_MS // 2):
+        shard.world.run(1)
+        assert winner.ok or winner.serves_until_ms == 0
+    assert winner.myself.is_primary and winner.ok and winner.serves_until_ms is None
 
 
 @MODES
