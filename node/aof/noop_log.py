@@ -199,7 +199,10 @@ class NoopReader:
             file.seek(self._position)
             while self._position + _HEADER.size <= file_size:
                 size, checksum = _HEADER.unpack(file.read(_HEADER.size))
-                if not 0 < size <= file_size or crc32(payload := file.read(size)) != checksum:
+                if not 0 < size <= file_size:
+                    return
+                payload = file.read(size)
+                if crc32(payload) != checksum:
                     return
                 yield _decode(payload)
                 self._position += _HEADER.size + size
