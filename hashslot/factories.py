@@ -8,6 +8,9 @@
 An argument that is left out is taken from the command line, then from the ini file (`pytest --help` lists the names).
 """
 
+# Older versions of pytest evaluate the annotations of fixtures, whose types are not imported here.
+from __future__ import annotations
+
 import functools
 import inspect
 import os

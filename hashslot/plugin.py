@@ -4,6 +4,9 @@ pytest loads this module in every project that has hashslot installed. It must t
 option that a project may define, and do nothing until a fixture starts a server.
 """
 
+# Older versions of pytest evaluate the annotations of fixtures, whose types are not imported here.
+from __future__ import annotations
+
 import argparse
 from collections import Counter
 from collections.abc import Generator, Iterator
