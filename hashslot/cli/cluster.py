@@ -55,12 +55,14 @@ class _LocalCommand(click.Command):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse `args` into `ctx`, with the local cluster's address if they have none."""
         options, positional = self._split(ctx, args)
+        help_option = self.get_help_option(ctx)
+        wants_help = help_option is not None and help_option.name in options
         address = ""
         if not ctx.allow_interspersed_args and positional and _is_address(positional[0]):
             address = positional[0]  # Options may follow it.
             args = [*args[: -len(positional)], *positional[1:]]
             _, positional = self._split(ctx, args)
-        elif self._lacks_address(positional) and not options.get("help"):
+        elif self._lacks_address(positional) and not wants_help:
             directory = options.get("local_directory")
             has_default = not self._arguments[self._position].required
             address = _find_address(Path(directory) if isinstance(directory, str) else None, has_default=has_default)

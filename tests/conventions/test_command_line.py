@@ -79,7 +79,8 @@ def test_cluster_help_lists_each_subcommand_once_under_a_task() -> None:
     assert sorted(f"cluster {name}" for name in listed) == sorted(name for name in COMMANDS if name.startswith("cluster "))
 
 
-def test_help_command_shows_the_help_of_every_command() -> None:
+def test_help_command_shows_the_help_of_every_command(monkeypatch) -> None:
+    monkeypatch.delattr("hashslot.cli.cluster._find_address")  # Help must not depend on which clusters are running.
     for names in ([], *map(str.split, COMMANDS)):
         result = CliRunner().invoke(main, ["help", *names])
         assert (result.exit_code, result.output) == (0, CliRunner().invoke(main, [*names, "--help"]).output)
