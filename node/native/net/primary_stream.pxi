@@ -10,7 +10,7 @@ cdef enum:
 cdef class PrimaryStream:
     """Reads the replication stream, and applies and acknowledges it without Python while `client` is set.
 
-    `connection.data_received` gets all other input: from the first request that is incomplete or has no fast path, and
+    `connection.data_received` gets all other input: from the first request that has no fast path or stays incomplete, and
     everything while the AOF is busy or a sub-replica needs the stream.
     """
 
@@ -25,7 +25,8 @@ cdef class PrimaryStream:
     cdef object tls, session  # the `TlsSession` of node/net/transport/encryption.py and its SSL object, or None
     cdef bint has_tls_ended  # the primary has ended the session, or has sent invalid data
     cdef public ClientFields client  # that of the primary, or None while Python has earlier input or must see the next
-    cdef bytes rest  # input that has been read but not applied. More input is waiting in the socket
+    cdef bytes rest  # input that has been read but not applied. It is incomplete, or more input is waiting in the socket
+    cdef bint is_rest_incomplete  # `apply` has stopped at a request whose end has not arrived
     cdef int fd  # -1 after `close`
     cdef bint is_reading
     cdef int64_t read_ms  # when the socket was last read
@@ -113,8 +114,10 @@ cdef class PrimaryStream:
         if is_direct:
             applied = self.apply(chunk, size)
         if applied < size and self.connection is not None:
-            if applied and <size_t>received == size_max and size - applied <= CARRY_MAX and has_input(self.fd):
-                self.rest = chunk[applied:size]  # probably the start of a request or transaction
+            if applied and size - applied <= CARRY_MAX and (
+                self.is_rest_incomplete or (<size_t>received == size_max and has_input(self.fd))
+            ):
+                self.rest = chunk[applied:size]  # the start of a request, or probably that of a transaction
             else:
                 self.enter_python().data_received(chunk[applied:size])
         if self.has_tls_ended and self.connection is not None:
@@ -194,6 +197,8 @@ cdef class PrimaryStream:
                 memmove(chunk + applied, chunk + start, consumed - start)
             applied += consumed - start
             consumed += self.read_notice(chunk + consumed, size - consumed)
+        cdef Batch *batch = &service.engine.batch
+        self.is_rest_incomplete = start == consumed and not batch.count and batch.status == INCOMPLETE
         if consumed:
             service.counters.pending[STATS_NET_REPL_INPUT_BYTES] += consumed
             self.replica_side.last_io_ms, client.last_seen_ms = self.read_ms, service.context.now_ms

@@ -81,6 +81,26 @@ def test_writes_transactions_and_acknowledgements_need_no_python(primary, replic
     assert replica.info("stats")["total_net_repl_input_bytes"] == primary.offset - start_offset
 
 
+def test_request_that_arrives_in_two_parts_needs_no_python(primary, replica):
+    request = encode("INCR n")
+    replica.execute("CONFIG", "RESETSTAT")
+    for cut in range(1, len(request)):
+        primary.send(request + request[:cut])
+        replica.until(lambda cut=cut: replica.execute("GET", "n") == b"%d" % (2 * cut - 1), "the whole request")
+        primary.send(request[cut:])
+        primary.replicate()
+    assert replica.execute("GET", "n") == b"%d" % (2 * cut)
+    assert replica.info("slowpath")["python_entries"]["primary"] == 0
+
+
+def test_request_that_is_cut_off_by_a_disconnect_counts_for_no_offset(primary, replica):
+    primary.send(encode("INCR n") + encode("INCR n")[:10])
+    replica.until(lambda: replica.execute("GET", "n") == b"1", "the whole request")
+    primary.socket.close()
+    replica.until(lambda: replica.info()["master_link_status"] == "down", "disconnected")
+    assert (replica.execute("GET", "n"), replica.info()["slave_repl_offset"]) == (b"1", primary.offset - 10)
+
+
 def test_writes_to_keys_that_have_expired_here_need_no_python(primary, replica):
     primary.replicate(*(f"SET {key} 1 PX 1" for key in "abc"))
     replica.until(lambda: not replica.execute("EXISTS", "c"), "the expiry")
