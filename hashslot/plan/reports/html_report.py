@@ -169,6 +169,21 @@ def _list_shares(shards: Sequence[ShardLoad], metric: str) -> list[float]:
     return [100 * getattr(shard, metric) / total for shard in shards]
 
 
+def _list_largest_shares(layouts: Sequence[ShardLayout], metric: str, balanced_name: str) -> dict[str, list[float | None]]:
+    """Return a chart's series with the largest percentage of `metric` that a shard has in each of `layouts`.
+
+    The series `balanced_name` has no bar for a layout that could not be balanced, and is left out if none could.
+    """
+    bars: dict[str, list[float | None]] = {
+        _UNBALANCED: [max(_list_shares(layout.per_shard, metric)) for layout in layouts],
+        balanced_name: [
+            None if layout.balanced.problem else max(_list_shares(layout.balanced.per_shard, metric)) for layout in layouts
+        ],
+        "mean": [100 / layout.shards for layout in layouts],
+    }
+    return {name: shares for name, shares in bars.items() if any(share is not None for share in shares)}
+
+
 def _format_layouts(report: PlanReport) -> Iterator[str]:
     """Yield the HTML of the section "How many shards?": a chart and a table of all layouts, and the details of each."""
     labelled, metric = layout_tables.label_layouts(report), report.metric
@@ -176,21 +191,15 @@ def _format_layouts(report: PlanReport) -> Iterator[str]:
     label = f"% of all {METRIC_NOUNS[metric]}"
     yield "<h2>How many shards?</h2>"
     yield from (f"<p>{escape(sentence)}</p>" for sentence in wording.describe_limits(report))
-    bars = {
-        _UNBALANCED: [max(_list_shares(layout.per_shard, metric)) for layout in layouts],
-        "balanced": [max(_list_shares(layout.balanced.per_shard, metric)) for layout in layouts],
-        "mean": [100 / layout.shards for layout in layouts],
-    }
+    bars = _list_largest_shares(layouts, metric, "balanced")
     yield _make_scrollable(draw_bar_chart("The busiest shard", "shards", label, list(labelled), bars))
     if report.memory and metric != "memory":
-        bars = {
-            _UNBALANCED: [max(_list_shares(layout.per_shard, "memory")) for layout in layouts],
-            f"balanced by {metric}": [max(_list_shares(layout.balanced.per_shard, "memory")) for layout in layouts],
-            "mean": bars["mean"],
-        }
+        bars = _list_largest_shares(layouts, "memory", f"balanced by {metric}")
         yield _make_scrollable(draw_bar_chart("The fullest shard", "shards", "% of all memory", list(labelled), bars))
     tables = layout_tables.build_tables(report)
-    tables[0]["moved to balance"] = [wording.describe_moved(report, layout.balanced.moved) for layout in layouts]
+    tables[0]["moved to balance"] = [
+        "-" if layout.balanced.problem else wording.describe_moved(report, layout.balanced.moved) for layout in layouts
+    ]
     yield from (_format_table(list(columns), zip(*columns.values(), strict=True)) for columns in tables)
     yield from (f'<p class="dim">{escape(sentence)}</p>' for sentence in layout_tables.explain_tables(report))
     for name, layout in labelled.items():

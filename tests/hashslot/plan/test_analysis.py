@@ -291,6 +291,8 @@ def test_log_of_one_shard_is_named_as_partial_and_gives_no_moves(shard: int, tmp
         (layout,) = report.layouts
         assert layout.balanced.per_shard == layout.per_shard and not layout.balanced.moved.slots
         assert "<h3>Balanced</h3>" not in report.html()
+        assert ">mean</text>" in report.html() and ">balanced</text>" not in report.html()
+        assert "<td>0 keys</td>" not in report.html()
 
 
 def write_statistics(directory: Path, slots: dict[str, list[list[int]]], **costs: dict[int, float]) -> Path:
