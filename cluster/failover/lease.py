@@ -201,6 +201,11 @@ def _is_followed_by_whole_shard(core: ClusterCore, now_ms: int) -> bool:
     return all(peer.primary is core.myself and peer.acked_ping_ms >= since_ms for peer in peers)
 
 
+def is_taking_over(core: ClusterCore) -> bool:
+    """Return whether this node has won a manual failover, and holds its clients until it may serve."""
+    return bool(core.lease.handover_until_ms) and not core.ok
+
+
 def serves_until_ms(core: ClusterCore) -> int | None:
     """Return the time until which this primary's lease lets it execute client requests, or None for no limit.
 
@@ -208,7 +213,7 @@ def serves_until_ms(core: ClusterCore) -> int | None:
     and after a manual failover, until this node may serve.
     Returns None if this node needs no lease, or if the cluster state is fail, since slot routing then rejects requests.
     """
-    if core.lease.handover_until_ms and not core.ok:
+    if is_taking_over(core):
         return 0
     if not core.ok or not is_needed(core):
         return None
@@ -395,7 +400,7 @@ def after_event(core: ClusterCore, now_ms: int) -> None:
         # This node has just received slots, or stopped being the only voter. Under a list, only answers give a lease.
         lease.granted_ms = max(lease.granted_ms, now_ms)
     lease.needed = needed
-    is_reset = not core.slotmap.assigned_count
+    is_reset = not core.slotmap.assigned_count  # CLUSTER RESET forgets the owners of all slots.
     if now_ms > lease.handover_until_ms or core.myself.is_replica or is_reset:
         lease.handover_until_ms = 0
     if not lease.revalidating_since_ms:

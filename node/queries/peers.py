@@ -6,6 +6,7 @@ from typing import Any
 
 from msgspec import DecodeError, msgpack
 
+from hashslot.cluster.failover.lease import is_taking_over
 from hashslot.cluster.machine import ClusterMachine
 from hashslot.cluster.routing import DOWN
 from hashslot.cluster.synchronous.sync_queries import is_foreign
@@ -141,9 +142,11 @@ def decode_request(payload: bytes, kind: Any) -> Any:
 def check_patience(cluster: ClusterMachine, waited_ms: int, *, writes: bool = False) -> None:
     """Stop a query from waiting for an unavailable shard if the cluster is down, or if `waited_ms` is too long.
 
+    While the winner of a manual failover is holding its clients, the cluster does not count as down.
+
     Raises: CommandError (CLUSTERDOWN) if the cluster is down, or a failover would have ended by now.
     """
-    is_down = not cluster.ok and cluster.serves_until_ms != 0  # The winner of a manual failover lets its clients wait.
+    is_down = not cluster.ok and not is_taking_over(cluster)
     if is_down and (writes or not cluster.settings.allow_reads_when_down):
         raise CommandError(DOWN.text)
     if waited_ms > 2 * cluster.settings.node_timeout_ms + _PATIENCE_MARGIN_MS:
