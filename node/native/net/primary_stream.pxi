@@ -93,6 +93,7 @@ cdef class PrimaryStream:
         """Do the work of `receive`."""
         cdef char *chunk = self.poller.chunk
         cdef size_t applied = 0
+        cdef bint can_keep, is_buffer_full
         if self.measure_stall_ms():
             self.enter_python().catch_up_if_stalled()
             self.service.refresh()
@@ -114,10 +115,10 @@ cdef class PrimaryStream:
         if is_direct:
             applied = self.apply(chunk, size)
         if applied < size and self.connection is not None:
-            if applied and size - applied <= CARRY_MAX and (
-                self.is_rest_incomplete or (<size_t>received == size_max and has_input(self.fd))
-            ):
-                self.rest = chunk[applied:size]  # the start of a request, or probably that of a transaction
+            can_keep = applied > 0 and size - applied <= CARRY_MAX
+            is_buffer_full = <size_t>received == size_max  # that may have split a transaction too
+            if can_keep and (self.is_rest_incomplete or (is_buffer_full and has_input(self.fd))):
+                self.rest = chunk[applied:size]
             else:
                 self.enter_python().data_received(chunk[applied:size])
         if self.has_tls_ended and self.connection is not None:

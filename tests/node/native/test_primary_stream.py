@@ -81,7 +81,7 @@ def test_writes_transactions_and_acknowledgements_need_no_python(primary, replic
     assert replica.info("stats")["total_net_repl_input_bytes"] == primary.offset - start_offset
 
 
-def test_request_that_arrives_in_two_parts_needs_no_python(primary, replica):
+def test_batch_that_is_split_inside_its_second_request_needs_no_python(primary, replica):
     request = encode("INCR n")
     replica.execute("CONFIG", "RESETSTAT")
     for cut in range(1, len(request)):
