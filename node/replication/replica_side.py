@@ -84,6 +84,7 @@ class ReplicaSide(ReplicaSideFields):
         self._send: Callable[[bytes], None] | None = None
         self._close: Callable[[], None] | None = None
         self._read_rest: Callable[[], bytes] = bytes
+        self._count_kept: Callable[[], int] = int
         self._disk_load: DiskLoad | None = None
         self._memory_load: MemoryLoad | None = None
         self._sync: sync_session.FullResync | None = None
@@ -158,18 +159,22 @@ class ReplicaSide(ReplicaSideFields):
         self.last_io_ms = self._core.io.monotonic_ms()
 
     def on_connected(
-        self, send: Callable[[bytes], None], close: Callable[[], None], read_rest: Callable[[], bytes] = bytes
+        self,
+        send: Callable[[bytes], None],
+        close: Callable[[], None],
+        read_rest: Callable[[], bytes] = bytes,
+        count_kept: Callable[[], int] = int,
     ) -> None:
         """Start the replication handshake on a new connection to the primary, by sending PING with `send`.
 
         `close` closes the connection and calls `on_disconnected` before it returns. `read_rest` returns bytes that have
-        reached the socket but were not read.
+        reached the socket but were not read. `count_kept` returns how many have been read but not passed on.
         """
         self.state = advance_link(self.state, LinkEvent.OPEN)
         if self.state is ReplicaLinkState.STOPPED:
             close()
             return
-        self._send, self._close, self._read_rest = send, close, read_rest
+        self._send, self._close, self._read_rest, self._count_kept = send, close, read_rest, count_kept
         self.last_io_ms = self._connected_ms = self._core.io.monotonic_ms()
         info, mode = self._build_handshake_info(), self._core.config.repl_diskless_load
         self._session = SyncSession(info, raw_payload=info.has_data and mode in ("disabled", "on-empty-db"))
@@ -235,7 +240,9 @@ class ReplicaSide(ReplicaSideFields):
     @property
     def _unapplied_bytes(self) -> int:
         """The bytes of the replication stream that have been received but not applied."""
-        return sum(map(len, self._unprocessed)) + self._applier.parser.buffered_bytes if self.is_connected else 0
+        if not self.is_connected:
+            return 0
+        return sum(map(len, self._unprocessed)) + self._applier.parser.buffered_bytes + self._count_kept()
 
     def process_slice(self) -> bool:
         """Process a bounded amount of the input buffered from the primary: handshake replies, RDB bytes or commands.
@@ -359,7 +366,7 @@ class ReplicaSide(ReplicaSideFields):
         """Forget the connection to the primary and any input not yet applied. The next PSYNC requests that input again."""
         self._session = None
         self._send = self._close = None
-        self._read_rest = bytes
+        self._read_rest, self._count_kept = bytes, int
         self._applier.discard_input()
         self._unprocessed = []
         memory_load, self._memory_load = self._memory_load, None

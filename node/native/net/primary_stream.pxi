@@ -25,7 +25,7 @@ cdef class PrimaryStream:
     cdef object tls, session  # the `TlsSession` of node/net/transport/encryption.py and its SSL object, or None
     cdef bint has_tls_ended  # the primary has ended the session, or has sent invalid data
     cdef public ClientFields client  # that of the primary, or None while Python has earlier input or must see the next
-    cdef bytes rest  # input that has been read but not applied. It is incomplete, or more input is waiting in the socket
+    cdef readonly bytes rest  # input that has been read but not applied. It is incomplete, or more is waiting in the socket
     cdef bint is_rest_incomplete  # `apply` has stopped at a request whose end has not arrived
     cdef int fd  # -1 after `close`
     cdef bint is_reading

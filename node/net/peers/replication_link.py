@@ -146,7 +146,11 @@ class _PrimaryConnection(NodeConnection):
         self._unread = UnreadInput(self.transport)
         self._schedule_stall_check()
         self._refresh_time()
-        self._link.replica_side.on_connected(self._send, self._close, self._read_rest)
+        self._link.replica_side.on_connected(self._send, self._close, self._read_rest, self._count_kept)
+
+    def _count_kept(self) -> int:
+        """Return the number of bytes that the native reader is keeping for its next read."""
+        return 0 if self._stream is None else len(self._stream.rest)
 
     def _read_rest(self) -> bytes:
         """Return the input from the primary that has not been handled yet, or b"" while a test makes this replica lag."""

@@ -87,6 +87,7 @@ def test_batch_that_is_split_inside_its_second_request_needs_no_python(primary, 
     for cut in range(1, len(request)):
         primary.send(request + request[:cut])
         replica.until(lambda cut=cut: replica.execute("GET", "n") == b"%d" % (2 * cut - 1), "the whole request")
+        assert replica.info("replication")["slave_read_repl_offset"] == primary.offset
         primary.send(request[cut:])
         primary.replicate()
     assert replica.execute("GET", "n") == b"%d" % (2 * cut)

@@ -31,7 +31,7 @@ class FakeReplicaSide:
     def on_connecting(self) -> None:
         pass
 
-    def on_connected(self, send: Callable[[bytes], None], close: object, read_rest: Callable[[], bytes]) -> None:
+    def on_connected(self, send: Callable[[bytes], None], close: object, read_rest: Callable[[], bytes], _: object) -> None:
         self.send, self.read_rest = send, read_rest
         self.linked.set()
 
